@@ -156,7 +156,7 @@ impl Consensus {
             .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
         machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
 
-        // Start openraft. Its tasks inherit the stretched timeouts.
+        // Start openraft. It reads its timeouts only once, so `stretch` makes the timers of its tasks follow `timing`.
         let raft = Raft::new(id.node, config, factory, log.clone(), machine);
         let raft = stretch::scope(Arc::clone(&timing), raft).await;
         let raft = raft.map_err(start_failure)?;
@@ -429,7 +429,7 @@ impl Consensus {
         self.settings.keys.as_deref()
     }
 
-    /// Returns the access revision of the state, or a later one that is being applied.
+    /// Returns the revision of the last change of rights in the state, or of a later one that is being applied.
     pub fn access_revision(&self) -> u64 {
         self.progress.access.load(Ordering::Acquire)
     }
@@ -470,7 +470,8 @@ impl Consensus {
         self.leadership.has_lost_quorum()
     }
 
-    /// Returns this member with its latest term, as a witness for a [term proof](super::term_proof).
+    /// Returns this member with its latest term, as a witness for a [term proof](super::term_proof). The leader needs
+    /// that for [`read_index`](Self::read_index).
     ///
     /// The term comes from the log, which has each vote before another member learns of it. The metrics may lag.
     pub fn own_term(&self) -> Option<Witness> {
@@ -712,6 +713,7 @@ fn new_term_proof(context: &Arc<Context>) -> TermProof<TermClient> {
     )
 }
 
+/// Returns the failure with which the process ends if it cannot start Raft.
 fn start_failure(error: impl std::fmt::Display) -> Failure {
     let message = format!("cannot start from the log and state on disk: {error}");
     let exit_code = 1;

@@ -10,6 +10,9 @@
 //! | votes and handovers | is taken from the [standby](super::standby), or opened |
 //! | a [snapshot](super::snapshot) | is opened for the transfer |
 //!
+//! A *stream* is a series of append requests and their replies on one connection. An error ends it, and openraft then
+//! starts another. A *standby* connection is an idle one that was opened in advance, so that an election need not wait.
+//!
 //! The kind of an error decides what openraft does next. After [`unreachable()`] it pauses. After [`broken`] it tries
 //! again at once, unless many such errors follow each other.
 
@@ -78,7 +81,9 @@ pub struct Context {
     /// How many large append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
     pub(crate) timing: Arc<Timing>,
+    /// What this member knows about each other one, such as its address and what it has acknowledged.
     pub peers: Peers,
+    /// The idle connections to the other voters.
     pub(crate) standby: Standby,
     pub leadership: Arc<Leadership>,
     pub progress: Arc<Progress>,
@@ -237,6 +242,8 @@ impl Link {
 
     /// Notes a follower's reply to the leader of a `term`, and translates it for openraft.
     ///
+    /// `had_entries` tells whether the request had entries, which a heartbeat has not.
+    ///
     /// The outer error is a failed call. The inner one is a rejection by the rules of Raft, which openraft acts on.
     #[expect(
         clippy::result_large_err,
@@ -257,9 +264,12 @@ impl Link {
                 let matching: Option<LogId> = matching.map(Into::into);
 
                 // Note the acknowledgement. The table of peers answers whether the leader wants to purge entries that this
-                // follower still needs. openraft purges nothing that a stream needs, so end the stream then.
+                // follower still needs. `CatchUp::cut` sets that limit.
                 let blocks_purge =
                     matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
+
+                // openraft purges nothing that a stream of entries needs, so end that stream. The follower needs a
+                // snapshot after the purge. Heartbeats still succeed, so the follower keeps hearing its leader.
                 if blocks_purge && had_entries {
                     return Err(unreachable(&io::Error::other("it is too far behind")));
                 }

@@ -7,7 +7,9 @@
 //! 4. It runs the query on a [`ReadView`].
 //! 5. It checks that the permit is still current. If not, it discards the result, even an error, and tries again.
 //!
-//! A follower takes step 3 before step 2, because it may not know the latest rights until it has caught up.
+//! For step 3, the leader has a majority confirm that it still leads. A follower asks the leader for the *read index*,
+//! an index that covers every acknowledged write, and waits until it has applied that index. A follower takes step 3
+//! before step 2, because it may not know the latest rights until it has caught up.
 //!
 //! A long scan could meet a change of rights in each attempt, and never end. So its result also stands if the sender
 //! had the right in the view, and gets a new permit after the scan.
@@ -191,7 +193,7 @@ pub(crate) trait UploadProgress: Send + Sync {
 /// What a query may use besides the state.
 pub(crate) struct ReadResources {
     pub(crate) budget: Arc<Budget>,
-    /// The views that clients have opened.
+    /// The views that clients have opened, to run several reads on the same state.
     pub(crate) views: Pool<ReadView>,
     pub(crate) cache_reads: Arc<CacheReads>,
     pub(crate) large_changes: Arc<LargeChanges>,
@@ -436,7 +438,10 @@ impl Reads {
     }
 }
 
-/// The error with which a follower leaves a read to the leader. Clients never get it.
+/// The error with which a follower leaves a read to the leader.
+///
+/// [`Reads::read`] then forwards the read. [`Reads::read_locally`] cannot, so it retries, and returns this error if the
+/// time is up or the member stops.
 pub(crate) const ASK_LEADER: Error = Error::NotLeader { leader: None };
 
 /// Returns whether a result may tell something about the data. An error can, for example, name a key and its type.

@@ -8,6 +8,9 @@
 //! | [`Handle::drain`] | in a memtable of RocksDB, also in memory |
 //! | [`Handle::flush`] | in a table on disk |
 //!
+//! The buffer consists of *layers*, each with the writes of whole batches. A drain moves one layer at a time. It locks
+//! `draining` first, and then `buffer` only for moments, so that no reader waits for the disk.
+//!
 //! A large value goes into a separate file of [`Values`]. RocksDB then has only a *placeholder* under its key. Replaced
 //! values stay in those files as *waste*, until a file is emptied and a flush frees it.
 //!
@@ -55,7 +58,7 @@ pub struct Handle {
     overcome_errors: AtomicU64,
     /// The cache of recent records.
     pub(super) recent: Recent,
-    /// The filter of all keys.
+    /// The filter of all keys: a Bloom filter that spares RocksDB most lookups of absent keys.
     pub(super) presence: Presence,
     /// The attempts to resume after a lack of space.
     pub(super) attempts: Mutex<Attempts>,

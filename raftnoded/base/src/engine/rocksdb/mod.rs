@@ -9,6 +9,8 @@
 //! recent records -> buffer -> filter of all keys -> RocksDB -> file of values
 //! ```
 //!
+//! The *filter of all keys* is the Bloom filter in [`presence`]. It ends most lookups of absent keys.
+//!
 //! # Files
 //!
 //! ```text
@@ -183,6 +185,7 @@ impl Sizes {
             presence: shrink(PRESENCE_BYTES),
             table: TABLE_BYTES.min(level_1 / 4),
             level_1,
+            // Only the size of the disk limits the waste.
             waste: disk.spare(u64::MAX),
         }
     }

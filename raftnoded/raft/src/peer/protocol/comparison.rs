@@ -22,7 +22,8 @@ use crate::storage::log::marks::Mark;
 /// What one member asks another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Asks whether the log has an entry that the sender has applied.
+    /// Asks whether the log has an entry that the sender has applied. The [`Mark`] identifies the entry by its index,
+    /// its term and a hash of its content.
     Entry(Mark),
     /// Asks for the digest of a part of the state, as it is after the entry `index`. The part begins at the
     /// record `start`, which is empty for the first part.
@@ -47,7 +48,7 @@ pub enum Answer {
         /// same term but other content, it sends that one. It never goes beyond the index in the question.
         applied: Option<Mark>,
     },
-    /// The log no longer knows anything of the entry.
+    /// The log has purged the entry, and knows nothing to compare it with.
     Purged,
     /// The digest of the part.
     Digest {

@@ -18,6 +18,9 @@
 //!   [`damaged`] log still tells what its member has promised. A [copy](seal) outside the log does that if its last block
 //!   is lost.
 //!
+//! [`Index::replay`] reads the records when the log is opened. It takes a record of an unknown kind for damage, so an
+//! earlier release cannot open a log that has a new kind.
+//!
 //! The [`index`] has the position of each entry. The newest entries also stay in memory for the state machine and the
 //! followers. Older ones are [`read`] from the files on a thread that may block.
 //!
@@ -451,7 +454,8 @@ impl LogStore {
         self.state().index.owner
     }
 
-    /// Writes the owner to a new log. From then on, an empty log is one that was lost.
+    /// Writes the owner to a new log. If a later start finds no record at all, the member then knows that it has lost
+    /// its log.
     pub async fn set_owner(&self, owner: MemberId) -> io::Result<()> {
         let synced = {
             let mut state = self.state();

@@ -1,7 +1,8 @@
 //! The task that turns a queue of submissions into requests.
 //!
-//! A *submission* has the steps of one connection. A *request* to the cluster has the steps of many submissions, so
-//! that they share one read or one log entry. [`Waiting`] chooses these submissions, and this file decides when.
+//! A Redis command becomes [steps](Step), the operations that the cluster runs. A *submission* has the steps of one
+//! connection. A *request* to the cluster has the steps of many submissions, so that they share one read or one log
+//! entry. [`Waiting`] chooses these submissions, and this file decides when.
 //!
 //! A *large change* is a delete or undo that locks its keys while it runs. A submission that needs such a key is
 //! *parked*: it is set aside, so that the others can run.
@@ -153,7 +154,7 @@ impl Scheduler {
         service.is_some_and(|service| running < service.overlap().min(MAX_ROUNDS))
     }
 
-    /// Notes that a request has ended.
+    /// Notes that a request has ended. `ran` has the results of the steps that it has run, or its error.
     fn note_end(&mut self, ran: &Ran) {
         self.is_blocked = false;
         self.reply_bytes = ran.iter().flatten().map(StepResult::size).sum();

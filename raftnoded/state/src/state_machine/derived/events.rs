@@ -227,7 +227,7 @@ pub struct Applied {
     pub touched: Vec<Event>,
     /// The purges to apply to earlier events. `events` is already purged.
     pub purges: Vec<Purge>,
-    /// The commands that have erased values.
+    /// The commands that have erased past values: a purge, the end of a history, or the deletion of a namespace.
     pub erased: Vec<Erased>,
     /// The messages for subscribers.
     pub messages: Vec<Message>,
@@ -237,7 +237,7 @@ pub struct Applied {
     pub bookmarks: Vec<Bookmark>,
     /// The jobs that clients have popped.
     pub popped: Vec<Popped>,
-    /// The access revision, if it may have changed.
+    /// The revision of the last change of rights, if it may have changed.
     pub access: Option<u64>,
 }
 
@@ -299,6 +299,7 @@ impl Events {
         Self {
             applied: Applied::default(),
             bytes: 0,
+            // There is no limit yet, but `skip` must still be able to exceed it.
             max_bytes: usize::MAX - 1,
             names: Names::default(),
         }
@@ -461,6 +462,7 @@ impl Events {
         }
     }
 
+    /// Takes back the ordinary events, touched keys and messages that were added after a savepoint.
     pub fn roll_back(&mut self, to: Savepoint) {
         self.applied.events.truncate(to.events);
         self.applied.touched.truncate(to.touched);

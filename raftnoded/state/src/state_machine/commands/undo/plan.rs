@@ -21,6 +21,18 @@
 //! The *life* of an entry says when it expires. Its *parts* are the contents of a collection or Bloom filter, which are
 //! stored apart from the entry. The history may have [kept](Kept) them, or not.
 //!
+//! # Merges
+//!
+//! A *merge* gives a newer collection the elements of the deleted one. For example, a queue with the jobs `a b` is
+//! deleted, and a producer then pushes `c` to the same key. Each undo from there leaves other parts in the history:
+//!
+//! | undo | the key then has | the history keeps | marked as |
+//! | --- | --- | --- | --- |
+//! | of the delete, with [`Newer::Merge`] | `a b c` | `c` | [`Kept::is_merged`]: the key has these jobs already |
+//! | of that merge | `c` | `a b c` | [`Kept::is_unmerged`]: workers may take `c` from the key |
+//!
+//! # Determinism
+//!
 //! Each member plans a small undo when it applies the log entry, and all must get the same result. So a change of any
 //! decision here needs a [`Feature`].
 
@@ -245,8 +257,10 @@ impl Planner<'_> {
         let head = change.head;
 
         // The undo leaves this change alone, so a later undo may still need the entry that it replaced. Mark the plan
-        // as partial: a large undo that is short of memory is then refused, instead of clearing the history. An undo to a
-        // moment passes the changes of all other keys, so it counts only those of a spared revision, such as a large delete.
+        // as partial: a large undo that is short of memory is then refused, instead of clearing the history.
+        //
+        // An undo to a moment passes the changes of all other keys. So it counts only those of a *spared* revision: one
+        // that the history keeps beyond its size limit, such as a large delete.
         if role == Role::OtherKey {
             let mut spared = self.log.history.large.spared.iter();
             self.tally.plan.needs.is_partial |= change.old.is_some()
@@ -304,6 +318,8 @@ impl Planner<'_> {
         let current = found
             .as_ref()
             .filter(|entry| entry.is_live(self.state.clock));
+
+        // Decide whether the key is newer. An undo that only adds treats each existing key as newer.
         let kept = self.kept(change, replaced)?;
         let was_refilled = kept
             .as_ref()
@@ -376,9 +392,11 @@ impl Planner<'_> {
             self.tally.note(UndoNote::Repeats { key });
         }
 
-        // Tell the piece how to revert the change.
+        // Tell the piece how to revert the change. The first arm that matches decides.
         let reversal = match new_life {
+            // The moved key may fail to leave this name, so the piece must write only if the name is free.
             _ if is_vacated => Reversal::Refill(new_life),
+            // The piece must treat the key as newer, even if no later revision has changed it.
             _ if was_refilled || unmerged.is_some() => Reversal::Merge,
             Some(life) => Reversal::Revive(life),
             None => Reversal::Restore,
@@ -712,8 +730,10 @@ impl Planner<'_> {
 
         // A lock is skipped, because two clients could hold it if its keys went back. Any key with a lease can be a
         // lock, as Patroni's is. Before `Feature::Owners`, only an undo to a moment skipped locks, and knew them by
-        // their names. The undo of one key is safe if the key keeps its life, because the holder then stays the same.
+        // their names.
         let skips_all_leases = self.state.has(Feature::Owners);
+
+        // The undo of one key is safe if the key keeps its life, because the holder of the lock then stays the same.
         let keeps_holder = self.names_key
             && self.state.has(Feature::LeasedUndo)
             && current.is_some_and(|current| before.life() == Some(current.head.life));

@@ -22,7 +22,8 @@
 //! - The state at a revision `R >= floor` has the current and the replaced entries that were written at or before
 //!   `R` and not replaced until then. A key has at most one of them.
 //! - A recovery leaves a [`Break`] in the revisions. No state within it can be read, and no watch passes it.
-//! - Recording never rejects a write. If the changes of a revision do not fit, the floor rises to that revision.
+//! - If the changes of a revision do not fit, the floor rises to that revision. Recording rejects such a write only
+//!   while a large change runs in the namespace.
 //! - The records depend only on the log entries, not on their batches.
 //! - Only a state at feature level 1 or higher has these records.
 //!

@@ -6,6 +6,8 @@
 //! The changes of a log entry wait until it is complete, because a transaction may roll back. The last chunk of
 //! each history stays in memory until the end of the batch, so many changes cost only one write of its records.
 //!
+//! A history is [`Open`] while a batch uses it. That is unrelated to an open *chunk*, which is one that can still grow.
+//!
 //! The change of a put takes three steps:
 //!
 //! | when | function | where the change is then |
@@ -30,8 +32,13 @@
 //! a *gap*. A history promises to have every change after one revision, its *floor*. So a gap clears the history, and
 //! raises the floor to the current revision.
 //!
+//! A running large change needs the history of its namespace. So [`Recorder::record`] leaves no gap there: it refuses a
+//! write that does not fit, and records an expiry anyway.
+//!
 //! # Invariants
 //!
+//! - All members must store the same bytes, also during an upgrade. So a new field of a change, or a new rule for the
+//!   end of a chunk, needs a [`Feature`].
 //! - The stored bytes must not depend on where a batch ends, because members split the log differently. So whatever
 //!   decides the end of a chunk must be stored, and not only be in [`Open`].
 //! - The write of an ordinary key may be rolled back. So recording it changes only the fields that a [`Savepoint`]
@@ -166,7 +173,7 @@ pub(crate) struct Recorder {
     user: u64,
 }
 
-/// A state of the recorder within a log entry.
+/// A state of the recorder within a log entry: the lengths of its lists, and the memory of its changes.
 pub(crate) struct Savepoint {
     waiting: usize,
     handovers: usize,
@@ -357,6 +364,7 @@ impl Recorder {
         };
 
         if cx.locks.holder_of(place).is_some() {
+            // The change belongs to a large change, so it is recorded whatever the verdict.
             self.locked.push(change);
         } else if verdict != Verdict::Dropped {
             self.waiting.push(change);

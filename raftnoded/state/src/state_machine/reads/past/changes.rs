@@ -14,7 +14,7 @@
 //! [`list_changes`]. Both take the same three steps:
 //!
 //! 1. A scan picks the changes for a page into a [`Selection`], without their values.
-//! 2. [`find_written`] scans again, for the places of their new values.
+//! 2. [`find_written`] scans again, for where the log has their new values.
 //! 3. [`events_of`] reads the values, and may end the page earlier if they are large.
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
@@ -65,7 +65,8 @@ struct Picked {
     old: Option<Old>,
     /// Where the log has the entry that the change wrote. It is `None` after a removal, and if that entry is still current.
     new: Option<Old>,
-    /// Whether it is the arrival of a move, and the other name.
+    /// The other name of the key, if the change is a side of a move. The flag is true if the key has arrived from that
+    /// name, and false if it has left for it.
     link: Option<(bool, KeyName)>,
 }
 
@@ -97,7 +98,7 @@ impl Selection {
     }
 }
 
-/// Finds the entries that some changes wrote. The changes are in the order of the log.
+/// Sets [`Picked::new`] for each of the `picked` changes, which must be oldest first.
 fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError> {
     let Some(first) = picked.first() else {
         return Ok(());
@@ -116,7 +117,7 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
             written[number] = change.old;
         }
 
-        // If this change was picked and has written an entry, it waits in turn.
+        // If this change was picked and its key exists afterwards, it waits in turn.
         if let Some((number, reached)) = ahead.next_if(|(_, next)| next.position == change.place)
             && reached.head.leaves_key()
         {
