@@ -94,8 +94,8 @@ async fn ask_once(
     let mut waiting = FuturesUnordered::new();
     let mut pending: Vec<Route> = Vec::new();
 
-    // `relay` is the address of the first member that responded directly. `far` has the ids of the members that
-    // responded through a relay. `extra` is the time that later requests get in addition to `timeout`.
+    // `relay` is the address of the first node that responded directly and knows the members. `far` has the ids of the
+    // members that responded through a relay. `extra` is the time that later requests get in addition to `timeout`.
     let mut replies: Vec<Reply> = Vec::new();
     let mut relay: Option<String> = None;
     let mut reports = Vec::new();

@@ -85,8 +85,8 @@ impl Survey {
     }
 
     pub(crate) fn upgrade(&self) -> Upgrade {
-        // A node that has not joined reports the level 0. If only such nodes responded, that would look like an upgrade, so
-        // ignore their levels.
+        // A node that has not joined reports the level 0. If only such nodes responded, that would look like an
+        // upgrade, so ignore their levels.
         let is_level_known = self.has_informed_member();
         let details = || {
             let members = self.membership().filter(move |_| is_level_known);

@@ -399,7 +399,8 @@ async fn measure(
         }
     };
 
-    // The clients share the connections in turn. Only they ever finish, so they end the `select!`.
+    // The clients take the connections in turn. The watchers and the progress bar never finish, so the `select!` ends
+    // with the clients.
     let tasks = clients.iter().cycle().take(plan.load.clients as usize);
     // Everything runs in one task, which Tokio would make yield after some requests. `unconstrained` prevents that.
     tokio::task::unconstrained(async {

@@ -47,7 +47,8 @@ pub(crate) async fn run(
     }
     bar.finish_and_clear();
 
-    // Ask all members whose data differs. The leader alone cannot tell, because it exits if its own data differs.
+    // Survey all members, to learn whose data differs. The leader alone cannot tell, because it exits if its own data
+    // differs.
     let after = invocation.look(&cluster.addresses()).await?;
     let odd = Vec::from_iter(after.membership().filter_map(|seen| {
         let id = seen.member.id;

@@ -206,7 +206,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             }
         };
 
-        // End the list at the first change that is too old for `--since`. If `after` is `None`, no change matches.
+        // End the list at the first change that is too old for `--since`. Without that option, no change is too old.
         if let Some(end) = page
             .changes
             .iter()

@@ -102,7 +102,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             texts,
             raw,
         } => {
-            // Count the elements locally, so that one write merges them all into the key.
+            // Add the elements to a local sketch, so that one write merges them all into the key.
             let mut parts = input::items(&[&elements[..], texts].concat(), *raw)?;
             let (mut all, mut given) = (HyperLogLog::new(), 0);
             while let Some(part) = parts.recv().await {

@@ -46,7 +46,7 @@ fn locate(path: &Path) -> io::Result<PathTarget> {
     match path.as_os_str().as_bytes() {
         // Recognize stdout by its name, so that it also works on a system without `/proc`.
         b"-" | b"/dev/stdout" => Ok(PathTarget::Descriptor(STDOUT)),
-        // A trailing slash names a folder, even one that does not exist.
+        // A name with a trailing slash is never a file. Call it a directory only if that directory exists.
         [.., b'/'] if path.is_dir() => Err(Errno::ISDIR.into()),
         [.., b'/'] => Err(io::Error::other(
             "the name of a file cannot end with a slash",

@@ -113,7 +113,7 @@ impl Disks {
             None => file.stream_position()?,
         };
         let growth = (start + bytes).saturating_sub(length);
-        // The free space comes last, because a disk with a capacity must list all its files for it.
+        // Check the free space last, because a disk with a capacity lists all its files to compute it.
         let needs_space = growth > 0 && !(opened.is_reserved && length > 0);
         if needs_space && growth > machine.free_space() {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));

@@ -237,7 +237,8 @@ async fn chosen_folder(
 
 /// Returns the failure for a key that the user may not read.
 ///
-/// A grant on `app/` does not cover the key `app`. Its user most likely means the folder, and needs no wider grant.
+/// A grant on `app/` does not cover the key `app`. A user with that grant most likely means the folder, and needs
+/// no wider grant.
 async fn forbidden(error: Error, at: &KeyArgs, client: &Client) -> Failure {
     let failure = Failure::Api(error);
     let sender = client.read(WhoAmI, Consistency::STALE).await.ok();

@@ -49,7 +49,7 @@ pub(super) async fn run(
     let (mut is_forced, mut problem) = (false, None);
 
     loop {
-        // Run the command after a write, or when its retry is due. A missing target is written again first, below.
+        // Run the command after a write, or when its retry is due. A retry waits until a missing target is back.
         if is_changed
             || retry.as_ref().is_some_and(|it| it.at <= Instant::now()) && !target.is_missing()
         {

@@ -99,7 +99,7 @@ fn version(file: &File) -> io::Result<(u64, SystemTime)> {
     Ok((metadata.len(), metadata.modified()?))
 }
 
-/// Opens a file, or stdin. The failure for `@FILE`, which curl and Consul would read, has a hint if that file exists.
+/// Opens a file, or stdin. Users of curl and Consul may write `@FILE`, so that mistake gets a hint if `FILE` exists.
 fn open_file(path: &Path) -> Result<input::Source, Failure> {
     input::open(Some(path)).map_err(|failure| {
         let name = path.as_os_str().as_bytes().strip_prefix(b"@");

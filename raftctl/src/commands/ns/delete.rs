@@ -21,7 +21,7 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
     let (client, output) = (invocation.connect().await?, &invocation.output);
 
     // Ask or warn first. `created` is the revision that created the namespace, and `cover` says whether a backup has
-    // it.
+    // the namespace.
     let (mut created, mut cover, mut only_if_empty) = (None, None, false);
     if !invocation.prompt.assumes_yes() {
         let info = client.describe_namespace(name).await?;

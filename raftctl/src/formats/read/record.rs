@@ -183,9 +183,9 @@ impl Object<'_> {
         }
 
         let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
-        // An export of etcd has the id of a lease, but not its TTL, which comes from --leases. A key keeps its lease in
-        // an etcd namespace, and gets the TTL in any other. The gateway of etcd sends numbers as strings, so remove the
-        // quotes.
+        // An export of etcd has the id of a lease, but not its TTL, which comes from --leases. If that names the lease,
+        // the key keeps the lease in an etcd namespace, and gets the TTL in any other. The gateway of etcd sends
+        // numbers as strings, so remove the quotes.
         let lease = self.get("lease").map(|it| it.get().trim_matches('"'));
         if let Some(lease) = lease.filter(|it| *it != "0" && dialect == Dialect::Etcd) {
             let known = lease

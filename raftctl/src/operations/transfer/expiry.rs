@@ -1,7 +1,7 @@
 //! Tells the user if an overwrite has removed a TTL, or makes a key expire earlier.
 //!
-//! The keys are read before and after their write. Only the first ones are, so that a large transfer is not slowed down.
-//! A read that fails does not fail the transfer: its keys count as unchecked.
+//! Each key is read before its write, and again after the last write. Only the first keys are checked, so that a large
+//! transfer is not slowed down. A read that fails does not fail the transfer: its keys count as unchecked.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,10 @@ const MAX_KEYS: usize = 1000;
 /// A read must not hold back the command for longer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time at which a key expires, if it does. It is too late by the duration of the read, so by up to [`TIMEOUT`].
+/// The time at which a key expires, if it does.
+///
+/// The cluster reports only the remaining time, which is added to the end of the read. So a deadline is up to
+/// [`TIMEOUT`] too late.
 type Deadline = Option<Instant>;
 
 /// The deadlines of the keys that a transfer overwrites.
@@ -144,6 +147,9 @@ impl<'a> Expiries<'a> {
 }
 
 /// Returns whether a key no longer expires, or expires earlier. A renewal surprises nobody.
+///
+/// The margin covers the error of a [`Deadline`]. It also keeps a repeated `cp` silent, although each copy of a TTL
+/// moves the deadline by the delay between the read and the write.
 fn is_surprising(old: Deadline, new: Deadline) -> bool {
     match (old, new) {
         (None, None) => false,

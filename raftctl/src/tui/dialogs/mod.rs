@@ -82,7 +82,8 @@ pub(crate) struct Question {
     work: Option<Work>,
     /// Whether the user knows that a key has changed, so that the next request compares nothing.
     accepts_newer: bool,
-    /// The action that was recorded for the work, and the earlier text for a cancelled dialog.
+    /// The action that the work has recorded for `u`, and the previous value of `dialog.cancelled`. If the work changes
+    /// nothing, the action is forgotten, and the value is restored.
     recorded: Option<(undo::Action, &'static str)>,
 }
 

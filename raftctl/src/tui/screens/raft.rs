@@ -165,7 +165,6 @@ impl View for Raft {
             }
         }
 
-        // Draw the log below.
         let rows = self.rows(shared);
         let mut panel = Panel::new("Log").about(self.table.filter_text());
         if !self.of.is_empty() {

@@ -451,8 +451,8 @@ fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
         .rfind(|at| columns[*at].grows)
         .unwrap_or(0);
 
-    // Place the columns from left to right. Any other column takes only what its names need, and at most half of the
-    // rest if it does not grow.
+    // Place the columns from left to right. Each column but `last` widens only as far as its names need, and by at
+    // most half of the rest if it does not grow.
     let mut x = 0;
     let place = |at: usize| {
         let column = columns[at];

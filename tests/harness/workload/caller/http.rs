@@ -217,8 +217,8 @@ impl Http {
         let id = id.to_string();
         let path = key_path(namespace, key, &format!("op=incr&by={}", request.by));
 
-        // An idempotency key belongs to a user, so all attempts must have the same one. By default, a member that has
-        // lost its data would get its local token until it has joined again.
+        // An idempotency key belongs to a user, so send all attempts as the same user. By default, a request to a
+        // member that has lost its data carries that member's local token, until the member has joined again.
         let bearer = user_token(self.address()).map(|token| format!("Bearer {}", token.reveal()));
         let mut headers = vec![("idempotency-key", id.as_str())];
         headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));

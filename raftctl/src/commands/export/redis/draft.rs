@@ -76,7 +76,7 @@ impl Draft {
         commands: &mut Commands,
     ) -> bool {
         // `open` collects many elements in one command, and counts them. A block of a bitmap and an item of a stream
-        // each need a separate command, so their arms update the count.
+        // each need a separate command, so their arms update the count themselves.
         match (self.collection.kind, element) {
             (CollectionKind::List, Element::Plain(value)) => {
                 _ = self.open("RPUSH", commands).arg(&value[..])

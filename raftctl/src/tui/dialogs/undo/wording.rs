@@ -96,7 +96,6 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
         }
     }
 
-    // List the first changed keys, and then the first skipped ones.
     lines.extend([format!("The undo covers {}.", plan.subject), String::new()]);
     lines.extend(keys(plan, false, CHANGED, changed));
     lines.extend(keys(plan, true, SKIPPED, effects.skipped));

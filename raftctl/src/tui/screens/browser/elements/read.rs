@@ -90,7 +90,6 @@ pub(super) async fn page(
             });
         }
 
-        // Pause for twice the time of the request, up to a limit, so that other clients stay fast.
         tokio::time::sleep(PAUSE.min(2 * asked.elapsed())).await;
     }
 }
