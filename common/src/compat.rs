@@ -24,7 +24,7 @@ pub fn sentence(problem: &Problem) -> String {
         return message.clone();
     };
 
-    // The code decides whether the sentence includes the remedy, and with which punctuation.
+    // The problem's code decides whether the sentence includes the remedy, and with which punctuation.
     match problem.code {
         DiskLow
         | SnapshotPostponed

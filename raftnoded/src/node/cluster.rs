@@ -352,8 +352,8 @@ impl Node {
         }
     }
 
-    /// Returns the failure that tells the operator why this member must not take part. A removal, a lost entry and
-    /// differing data are also noted in the identity file, so that no later start forgets them.
+    /// Returns the failure that tells the operator why this member must not take part. A removal, a lost entry, and
+    /// differing or outdated data are also noted in the identity file, so that no later start forgets them.
     pub(super) fn stopped_by(&mut self, reason: StopReason) -> Failure {
         let path = self.directory.path().display().to_string();
         let membership = self.identity.membership.clone().unwrap_or_default();

@@ -137,8 +137,8 @@ impl Reply {
 
             Self::Several(replies) => rest.extend(replies.into_iter().rev()),
 
-            // Pairs and groups are arrays of two-element arrays, each in one version. The last arm writes their other
-            // form.
+            // `Pairs` in version 3 and `Groups` in version 2 are arrays of two-element arrays. In the other version,
+            // the last arm writes them like a map.
             Self::Pairs(pairs) if version == Version::Three => {
                 aggregate(out, b'*', nested(pairs), rest)
             }

@@ -189,7 +189,7 @@ impl Links {
             .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
         self.consensus.date().note(to, asked, date);
 
-        // Check the client port.
+        // The check passes only if the client port accepts connections, too.
         match protocol::connect(&info.client_address).await {
             Ok(_) => Ok(Checks {
                 reported,

@@ -43,7 +43,7 @@ pub(super) fn set(request: Request, run: &mut OpenRun, calendar: &Calendar) -> P
     let mut put = Put::new(run.namespace, request[1].clone(), request[2].clone());
     let mut timed: Option<(Unit, &Bytes)> = None;
 
-    // An option may be repeated, but not combined with its alternatives. The last time counts.
+    // An option may be repeated, but not combined with its alternatives. `EX 10 EX 20` uses the last value.
     let mut options = request[3..].iter();
     while let Some(argument) = options.next() {
         match &*option(argument) {

@@ -102,8 +102,8 @@ impl Call {
             },
         };
 
-        // A client that asks for a leader prefers an error to a wait at a member without one. Only a member that is
-        // starting lets it wait.
+        // A client that asks for a leader would rather get an error than wait at a member without one. The call waits
+        // only if the member is still starting.
         match needs_leader.then(|| service.fitness().unfit()).flatten() {
             Some(_) if service.is_in_contact() => {}
             // Boxed to keep the request's future small.

@@ -92,7 +92,7 @@ pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incomi
         return response;
     }
 
-    // Count the request, unless it came with HTTP/1. The server for HTTP/1 has already counted it then.
+    // Count only a request of HTTP/2, because the server for HTTP/1 has already counted its requests.
     connection
         .peer
         .visit

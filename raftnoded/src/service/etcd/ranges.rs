@@ -285,7 +285,7 @@ impl Ranges {
 }
 
 /// Returns the bytes that the next attempt of a large read may take. The previous attempt was allowed
-/// `previous_max_bytes`, and has found that the ranges which it read need `size`.
+/// `previous_max_bytes`, and has found that `size` is enough for the ranges that it read.
 ///
 /// # Errors
 /// [`Error::TooLarge`] if `size` exceeds `limit`.

@@ -341,8 +341,8 @@ impl Watches {
 
     /// Waits until a round may have something to do, and starts it. Dropping the future loses nothing.
     pub(crate) async fn wait(&mut self) {
-        // Wait at most until the next tick. A recent request for progress shortens that: to a short poll while the
-        // member has yet to publish the revision that it needs, and otherwise to nothing.
+        // Wait at most until the next tick. After a recent request for progress, do not wait at all, or only for a
+        // short poll if the request needs a later revision and the hub has published nothing new.
         let until = match self.requested {
             Some(it) if it.at.elapsed() < TICK => {
                 let is_new = self.replica.hub.published() > self.target;

@@ -1,6 +1,6 @@
 //! What this member has been doing: statistics, slow requests, and the last entries of the log.
 //!
-//! A report always has the counts of operations and the elections. The request chooses the other parts. A member that
+//! A report has the counts of operations, the elections, and the other parts that the request chooses. A member that
 //! has not joined leaves out the elections, the namespaces and the log.
 
 use std::sync::Arc;
@@ -195,7 +195,7 @@ fn label_of(command: &Command) -> Label<'_> {
         .unwrap_or(label)
 }
 
-/// Returns the operation that a step of the leader's upkeep shows as.
+/// Returns the name under which the report shows a step of the leader's upkeep.
 fn name_of(upkeep: &Upkeep) -> &'static str {
     match upkeep {
         Upkeep::Reclaim { .. } => "reclaim",

@@ -156,8 +156,8 @@ impl Pinned {
 
     /// Scans RocksDB without the buffer.
     fn scan_stored(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        // A snapshot stream reads everything once, and must not evict the blocks of requests. So only narrow scans fill
-        // the cache, as those of requests are.
+        // Only narrow scans, such as those of requests, fill the cache. A snapshot stream reads everything once, and
+        // would evict the blocks that requests need.
         let fills_cache = self.usage != Usage::Bulk && is_narrow(start, end);
 
         let end = end.map(RawKey::from);

@@ -156,7 +156,7 @@ fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, Stor
     }
 }
 
-/// Passes a step to its part. A refusal is an error here.
+/// Runs one step. A refusal is returned as an error, which [`as_result`] turns into the step's result if it can.
 fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError> {
     Ok(match step {
         Step::Get(get) => {

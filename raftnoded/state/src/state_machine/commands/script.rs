@@ -23,7 +23,7 @@ pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, E
     reader.get(&Key::Script(id).encode())
 }
 
-/// Stores a text or removes all. A new text evicts others if there is no room.
+/// Stores the text of a script, or removes all texts. A new text evicts others if there is no room.
 pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result<(), EngineError> {
     let new = match change {
         TextChange::Keep => return Ok(()),

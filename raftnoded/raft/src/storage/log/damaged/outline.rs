@@ -93,7 +93,7 @@ impl Outline {
                 self.vote = vote().or(self.vote);
             }
             record::COMMITTED => self.committed = Some(id),
-            // A truncation with a payload voids all entries. One whose payload is lost counts as such.
+            // An empty payload keeps the entries up to the index. Any other payload, or a lost one, voids all entries.
             record::TRUNCATE if payload.is_some_and(<[u8]>::is_empty) => self.truncate(index + 1),
             record::TRUNCATE => self.truncate(0),
             record::PURGE => {

@@ -37,8 +37,8 @@ fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, Engine
     let rest = keys::resume(keys::replies_and_marks(), last);
     let state = &store.batch;
 
-    // A value may be erased if its reply is older than the sweep, and a later mark covers its key. A value without a
-    // key cannot be checked, so it needs no mark.
+    // A value may have been erased if its reply is older than the sweep, and a later mark covers its key. A value
+    // without a key cannot be checked, so it needs no mark.
     let may_be_erased = |revision: u64, key: Option<&[u8]>| {
         Ok(revision < sweep.revision
             && (key.is_none()

@@ -215,7 +215,7 @@ fn run(
                 .map(|(answer, _)| answer)
         }
 
-        // These replace the key by elements from other keys.
+        // These replace the key with elements from their sources, which may include the key itself.
         Mutation::StoreSelection(source, selection) => {
             let source = target.with_key(source).read(store)?;
             let elements = source.select(selection)?;
