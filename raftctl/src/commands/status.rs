@@ -134,7 +134,10 @@ struct Addresses {
 }
 
 impl Addresses {
-    /// Follows the members of a survey. One that only empty nodes have responded to counts as silence.
+    /// Chooses the addresses that the next survey asks: those of the members in this survey.
+    ///
+    /// A node that is empty or still reads its data cannot say who the members are. If no member that knows the cluster
+    /// has responded, the next survey asks every address seen so far, as it does when no node responds.
     fn on_survey(&mut self, cluster: &Survey) {
         if cluster.has_informed_member() {
             self.to_ask = cluster.addresses();

@@ -3,7 +3,9 @@
 //! Every user may read its own grants. Only a leader with a majority answers a linearizable read, and any
 //! member answers a stale one.
 //!
-//! The same read tells that user whether the client refuses a cluster that has replaced the first one.
+//! These reads also detect that another cluster now responds at the same addresses, for example because the members
+//! were started again without their data. The client stays with the cluster that it reached first, so a read then fails
+//! with [`Error::OtherCluster`], and [`Shared::is_replaced`] returns true.
 
 use std::time::{Duration, Instant};
 
