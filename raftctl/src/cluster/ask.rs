@@ -1,6 +1,6 @@
 //! Asks the members, and combines their reports.
 
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
 use common::{
     Client, Error,
@@ -39,11 +39,30 @@ const QUORUM_LOST: Duration = Duration::from_secs(3);
 /// Why a member has no report, if no error tells more.
 const NO_RESPONSE: &str = "did not respond";
 
-/// Why a member has no report, if a node of another cluster has its address.
-pub(crate) const STRANGER: &str = "a node of another cluster responds there";
+/// Why a member has no report.
+#[derive(Clone, Debug)]
+pub(crate) enum NoReport {
+    /// A node of another cluster has the member's address.
+    Stranger,
+    /// The request for the report failed.
+    Failed(Error),
+    /// Any other reason, as a text for the user.
+    Other(String),
+}
+
+impl fmt::Display for NoReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stranger => f.write_str("a node of another cluster responds there"),
+            Self::Failed(Error::Unreachable { reason } | Error::Overloaded { reason, .. })
+            | Self::Other(reason) => f.write_str(reason),
+            Self::Failed(error) => write!(f, "{error}"),
+        }
+    }
+}
 
 /// An address and its reply.
-pub(crate) type Reply = (String, Result<MemberStatus, Error>);
+pub(crate) type Reply = (String, Result<MemberStatus, NoReport>);
 
 /// Asks the endpoints and every member that they name, with the credentials of a client.
 ///
@@ -142,7 +161,8 @@ async fn ask_once(
         // This reply replaces an error from another route to the same address.
         replies.retain(|(known, _)| *known != address);
         reports.extend(report.clone());
-        replies.push((address, report.map(|report| report.status)));
+        let reply = report.map(|report| report.status).map_err(NoReport::Failed);
+        replies.push((address, reply));
 
         // Ask the members that the replies name and that have not responded. The relay is a second way to them.
         if let Some(relay) = &relay {
@@ -234,7 +254,7 @@ pub(crate) fn assemble_after(
     allowance: Duration,
 ) -> Result<Survey, Error> {
     let mut reports: Vec<(String, MemberStatus)> = Vec::new();
-    let mut errors: Vec<(String, Error)> = Vec::new();
+    let mut errors: Vec<(String, NoReport)> = Vec::new();
     for (address, reply) in replies {
         match reply {
             // The same member at a second address.
@@ -273,7 +293,7 @@ pub(crate) fn assemble_after(
     let rivals = Vec::from_iter(reports.extract_if(.., is_rival).map(|(address, _)| address));
     for address in &rivals {
         let reason = "a second cluster with the same id runs there".to_owned();
-        errors.push((address.clone(), Error::Unreachable { reason }));
+        errors.push((address.clone(), NoReport::Other(reason)));
     }
 
     let best = reports
@@ -296,7 +316,7 @@ pub(crate) fn assemble_after(
     let commit = reports.iter().map(|(_, status)| status.commit).max();
     let commit = commit.unwrap_or(0).max(kept.map_or(0, |kept| kept.commit));
 
-    let members: Vec<(Member, Result<MemberStatus, String>)> = membership
+    let members: Vec<(Member, Result<MemberStatus, NoReport>)> = membership
         .into_iter()
         .map(|member| {
             let own = reports
@@ -304,7 +324,7 @@ pub(crate) fn assemble_after(
                 .position(|(_, status)| is_report_of(status, &member));
             let reply = match own {
                 Some(index) => Ok(reports.swap_remove(index).1),
-                None if strangers.contains(&member.client_address) => Err(STRANGER.to_owned()),
+                None if strangers.contains(&member.client_address) => Err(NoReport::Stranger),
                 None => Err(unreachable_reason(&member, &reports, &mut errors)),
             };
             (member, reply)
@@ -331,7 +351,7 @@ pub(crate) fn assemble_after(
             true => "is ignored",
             false => "did not respond",
         };
-        remarks.push(format!("{address} {verb}: {}", reason(&error)));
+        remarks.push(format!("{address} {verb}: {error}"));
     }
     members.sort_by(|a, b| {
         (a.member.id, &a.member.client_address).cmp(&(b.member.id, &b.member.client_address))
@@ -358,15 +378,15 @@ impl Survey {
     /// Marks all members as unreachable, after none has responded. The cluster id, the term and the commit index stay.
     ///
     /// `reason_at` returns why an address did not respond, if that is known.
-    pub(crate) fn mark_unreachable(&mut self, reason_at: impl Fn(&str) -> Option<String>) {
+    pub(crate) fn mark_unreachable(&mut self, reason_at: impl Fn(&str) -> Option<NoReport>) {
         // Drop a removed node. Only its health tells it from a member, and that is overwritten below.
         self.members
             .retain(|report| report.health != Health::Removed);
 
         for report in &mut self.members {
             let member = report.member.clone();
-            let reason =
-                reason_at(&member.client_address).unwrap_or_else(|| NO_RESPONSE.to_owned());
+            let reason = reason_at(&member.client_address)
+                .unwrap_or_else(|| NoReport::Other(NO_RESPONSE.to_owned()));
             *report = seen(member, Err(reason), self.commit, None, self.allowance);
         }
 
@@ -388,7 +408,7 @@ struct Leader {
 }
 
 impl Leader {
-    fn find(members: &[(Member, Result<MemberStatus, String>)]) -> Self {
+    fn find(members: &[(Member, Result<MemberStatus, NoReport>)]) -> Self {
         let reports = || {
             members
                 .iter()
@@ -450,23 +470,23 @@ fn is_report_of(status: &MemberStatus, member: &Member) -> bool {
 fn unreachable_reason(
     member: &Member,
     reports: &[(String, MemberStatus)],
-    errors: &mut Vec<(String, Error)>,
-) -> String {
+    errors: &mut Vec<(String, NoReport)>,
+) -> NoReport {
     let address = &member.client_address;
     if let Some(index) = errors.iter().position(|(other, _)| other == address) {
-        return reason(&errors.remove(index).1);
+        return errors.remove(index).1;
     }
     let mut empty = reports.iter().filter(|(_, status)| status.id == 0);
     match empty.any(|(_, status)| status.client_address == *address) {
-        true => "an empty node responds there".to_owned(),
-        false => NO_RESPONSE.to_owned(),
+        true => NoReport::Other("an empty node responds there".to_owned()),
+        false => NoReport::Other(NO_RESPONSE.to_owned()),
     }
 }
 
 /// Combines all reports about a member. `leader` is the report of the leader.
 fn seen(
     member: Member,
-    answer: Result<MemberStatus, String>,
+    answer: Result<MemberStatus, NoReport>,
     commit: u64,
     leader: Option<&MemberStatus>,
     allowance: Duration,
@@ -628,23 +648,19 @@ fn own_entry(status: &MemberStatus) -> Member {
 }
 
 /// Returns the most useful error if no member responded.
-fn unreachable(errors: &[(String, Error)]) -> Error {
-    let mut others = errors.iter().map(|(_, error)| error);
+fn unreachable(errors: &[(String, NoReport)]) -> Error {
+    let mut others = errors.iter().filter_map(|(_, reason)| match reason {
+        NoReport::Failed(error) => Some(error),
+        NoReport::Stranger | NoReport::Other(_) => None,
+    });
     let other = others.find(|error| !matches!(error, Error::Unreachable { .. }));
     other.cloned().unwrap_or_else(|| {
         let reasons = errors.iter();
-        let reasons = reasons.map(|(address, error)| format!("{address}: {}", reason(error)));
+        let reasons = reasons.map(|(address, error)| format!("{address}: {error}"));
         Error::Unreachable {
             reason: reasons.collect::<Vec<_>>().join("; "),
         }
     })
-}
-
-fn reason(error: &Error) -> String {
-    match error {
-        Error::Unreachable { reason } | Error::Overloaded { reason, .. } => reason.clone(),
-        error => error.to_string(),
-    }
 }
 
 /// Returns the address for members of the node at an address. If it does not respond, the leader

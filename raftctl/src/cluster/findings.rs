@@ -10,7 +10,7 @@ use common::{
     types::{Problem, ProblemCode, Severity},
 };
 
-use super::{CatchUp, Health, Kind, MemberReport, Survey, label, quorum, used_percent};
+use super::{CatchUp, Health, Kind, MemberReport, NoReport, Survey, label, quorum, used_percent};
 use crate::output::{
     shell::option,
     text::{counted_as, milliseconds, rounded, size},
@@ -277,9 +277,11 @@ impl Survey {
                     "start it again to complete the replacement, or cancel that: `raftctl members remove id:{id}`"
                 ))
             }
-            ProblemCode::MemberUnreachable if seen.detail() == super::STRANGER => Some(format!(
-                "stop that node, and start the member with its data; if the data is lost, `{replace}`"
-            )),
+            ProblemCode::MemberUnreachable if matches!(seen.answer, Err(NoReport::Stranger)) => {
+                Some(format!(
+                    "stop that node, and start the member with its data; if the data is lost, `{replace}`"
+                ))
+            }
             ProblemCode::MemberUnreachable => Some(format!(
                 "start it again; if it is permanently lost, `{replace}`"
             )),

@@ -38,7 +38,7 @@ use crate::output::{
     text::{counted, counted_as, size},
 };
 pub(crate) use ask::{
-    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, STRANGER, allowance, ask, ask_after, assemble_after,
+    DISTANT_TIMEOUT, MEMBER_TIMEOUT, NoReport, Reply, allowance, ask, ask_after, assemble_after,
     chosen_cluster, peer_address,
 };
 use effect::Counts;
@@ -145,7 +145,7 @@ impl CatchUp {
 pub(crate) struct MemberReport {
     pub(crate) member: Member,
     /// Its report, or why there is none.
-    pub(crate) answer: Result<MemberStatus, String>,
+    pub(crate) answer: Result<MemberStatus, NoReport>,
     /// The newer fields of its report.
     pub(crate) details: Option<MemberDetails>,
     /// The number of entries that it has not applied or, if it does not respond, that it lacks.
@@ -168,8 +168,8 @@ impl MemberReport {
             (Ok(_), Some(details)) if !details.problems.is_empty() => details.problems.clone(),
             (Ok(status), _) => compat::problems_of(status),
             // A secured member cannot check a token before it has started, so it replies with an error.
-            (Err(reason), _) => match compat::code_of(reason) {
-                code @ ProblemCode::WaitsForDisk => vec![Problem::new(code, reason)],
+            (Err(reason), _) => match compat::code_of(&reason.to_string()) {
+                code @ ProblemCode::WaitsForDisk => vec![Problem::new(code, reason.to_string())],
                 _ => Vec::new(),
             },
         }
@@ -178,7 +178,7 @@ impl MemberReport {
     /// Explains the health; empty if its name says everything.
     pub(crate) fn detail(&self) -> String {
         match &self.answer {
-            Err(reason) => reason.clone(),
+            Err(reason) => reason.to_string(),
             Ok(status) => match (&status.read_only, self.health) {
                 (Some(reason), Health::ReadOnly) => {
                     let is_other = |problem: &Problem| {

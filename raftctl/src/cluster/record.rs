@@ -160,7 +160,7 @@ impl MemberReport {
     fn older_fields(&self) -> Record {
         let record = Record::new()
             .json("voter", json!(self.member.voter))
-            .nullable("error", self.answer.as_ref().err())
+            .nullable("error", self.answer.as_ref().err().map(ToString::to_string))
             .nullable("catch_up", self.catch_up);
         let Some(state) = self.status().map(MemberState::from) else {
             return record;

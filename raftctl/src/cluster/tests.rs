@@ -79,7 +79,7 @@ pub(crate) fn survey(statuses: Vec<MemberStatus>, down: &[u64]) -> Survey {
         let reason = "Connection refused".to_owned();
         (
             member(*id).client_address,
-            Err(Error::Unreachable { reason }),
+            Err(NoReport::Failed(Error::Unreachable { reason })),
         )
     }));
     assemble_after(None, replies, Duration::ZERO).unwrap()
@@ -341,7 +341,9 @@ fn a_node_of_another_cluster_at_the_address_of_a_member_is_named() {
     let replies: Vec<Reply> = all.into_iter().map(reply).collect();
 
     let survey = assemble_after(None, replies, Duration::ZERO).unwrap();
-    assert_eq!(survey.member(id).unwrap().detail(), super::STRANGER);
+    let seen = survey.member(id).unwrap();
+    assert!(matches!(seen.answer, Err(NoReport::Stranger)));
+    assert_eq!(seen.detail(), "a node of another cluster responds there");
 }
 
 #[test]
@@ -353,7 +355,10 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
             .map(|status| (status.client_address.clone(), Ok(status))),
     );
     let reason = "Connection refused".to_owned();
-    replies.push(("127.0.0.1:9".to_owned(), Err(Error::Unreachable { reason })));
+    replies.push((
+        "127.0.0.1:9".to_owned(),
+        Err(NoReport::Failed(Error::Unreachable { reason })),
+    ));
     let mut foreign = status(1, Role::Leader, Some(1));
     foreign.cluster_id = "beef".to_owned();
     replies.push(("other:7420".to_owned(), Ok(foreign)));
@@ -521,11 +526,11 @@ fn if_no_member_responds_every_attempt_is_named() {
         vec![
             (
                 "a:1".to_owned(),
-                Err(Error::Unreachable { reason: reason() }),
+                Err(NoReport::Failed(Error::Unreachable { reason: reason() })),
             ),
             (
                 "b:2".to_owned(),
-                Err(Error::Unreachable { reason: reason() }),
+                Err(NoReport::Failed(Error::Unreachable { reason: reason() })),
             ),
         ],
         Duration::ZERO,

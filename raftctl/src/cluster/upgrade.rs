@@ -3,7 +3,7 @@
 use common::types::{FeatureLevel, MemberDetails, MemberStatus, Problem, ProblemCode};
 use strum::IntoStaticStr;
 
-use super::{Finding, MemberReport, Survey, label};
+use super::{Finding, MemberReport, NoReport, Survey, label};
 use crate::output::Record;
 
 /// The next step of an upgrade. Members are given by their names.
@@ -78,8 +78,8 @@ impl Survey {
                 && status.cluster_id == self.cluster_id
                 && details.differing.contains(&seen.member.id)
             {
-                "it has stopped, because its data differs from that of the majority"
-                    .clone_into(reason);
+                let text = "it has stopped, because its data differs from that of the majority";
+                *reason = NoReport::Other(text.to_owned());
             }
         }
     }

@@ -28,7 +28,7 @@ use super::{
     events::{self, Event},
     text, theme,
 };
-use crate::cluster;
+use crate::cluster::{self, NoReport};
 pub(crate) use crate::cluster::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
 /// Samples that are kept: ten minutes.
@@ -46,7 +46,7 @@ pub(crate) struct Probe {
     pub(crate) replied: Option<Instant>,
     pub(crate) round_trip: Option<Duration>,
     /// Why the last poll failed, if it did.
-    pub(crate) error: Option<String>,
+    pub(crate) error: Option<NoReport>,
     pub(crate) down_since: Option<Instant>,
     /// The load of the last second.
     pub(crate) rates: Rates,
@@ -436,6 +436,7 @@ impl Monitor {
             return;
         }
 
+        let result = result.map_err(NoReport::Other);
         let result = result.and_then(|reply| self.admit(address, &reply.0).map(|()| reply));
         let probe = self.probes.entry(address.to_owned()).or_default();
         let down_since = probe.down_since;
@@ -480,7 +481,7 @@ impl Monitor {
     ///
     /// # Errors
     /// The reason, if this status must stay out.
-    fn admit(&mut self, address: &str, status: &MemberStatus) -> Result<(), String> {
+    fn admit(&mut self, address: &str, status: &MemberStatus) -> Result<(), NoReport> {
         // Collect the status of each node that replies now, and derive the client's cluster from them.
         let mut reports = vec![(address.to_owned(), status.clone())];
         for (other, probe) in &self.probes {
@@ -506,7 +507,7 @@ impl Monitor {
                 && probe.status.as_ref().is_some_and(is_stranger)
             {
                 *probe = Probe {
-                    error: Some(cluster::STRANGER.to_owned()),
+                    error: Some(NoReport::Stranger),
                     down_since: Some(self.now),
                     ..Probe::default()
                 };
@@ -522,11 +523,11 @@ impl Monitor {
         probe.details = MemberDetails::default();
 
         // Only the first such reply at the address of a known node is an event.
-        if probe.identified.is_some() && probe.error.as_deref() != Some(cluster::STRANGER) {
+        if probe.identified.is_some() && !matches!(probe.error, Some(NoReport::Stranger)) {
             let text = format!("{} started in another cluster", self.name_at(address));
             self.add_event(theme::WARNING, text);
         }
-        Err(cluster::STRANGER.to_owned())
+        Err(NoReport::Stranger)
     }
 
     /// Adds the events that the last status of a member shows.
@@ -596,9 +597,7 @@ impl Monitor {
         let reply = |address: &String| {
             let probe = self.probes.get(address)?;
             let reply = match (&probe.error, &probe.status) {
-                (Some(reason), _) => Err(Error::Unreachable {
-                    reason: reason.clone(),
-                }),
+                (Some(reason), _) => Err(reason.clone()),
                 (None, status) => Ok(status.clone()?),
             };
             Some((address.clone(), reply))

@@ -381,7 +381,7 @@ fn details(
     let probe = monitor.probe(seen.member.id);
     let status = monitor.status(seen);
     let last = MemberReport {
-        answer: status.cloned().ok_or_else(|| seen.detail()),
+        answer: status.cloned().map_or_else(|| seen.answer.clone(), Ok),
         ..seen.clone()
     };
     let leader = status.and_then(|status| status.leader);

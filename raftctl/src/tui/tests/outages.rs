@@ -153,7 +153,8 @@ fn the_cluster_of_the_client_is_shown_whenever_one_of_its_members_replies() {
         // n1 returns as another cluster. Its status does not count as that of the member.
         it.poll(Vec::new(), &[1]);
         it.poll(vec![stray()], &[]);
-        assert_eq!(survey(it).member(1).unwrap().detail(), cluster::STRANGER);
+        let answer = survey(it).member(1).unwrap().answer.clone();
+        assert!(matches!(answer, Err(cluster::NoReport::Stranger)));
         let last = it.dashboard.shared.monitor.probe(1).unwrap();
         assert_eq!(last.status.as_ref().unwrap().cluster_id, own);
 
