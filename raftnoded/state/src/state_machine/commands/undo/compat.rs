@@ -76,7 +76,7 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
                 };
                 keys.entry(Bytes::copy_from_slice(change.key))
                     .or_insert(first)
-                    .exists = head.leaves_key();
+                    .exists = head.key_exists_after();
                 last = Some(head);
             } else if let Some(changed) = keys.get_mut(change.key) {
                 // A later expiry only removes the key. Any other later change is a conflict.

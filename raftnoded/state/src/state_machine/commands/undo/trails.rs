@@ -140,7 +140,7 @@ impl Tracer<'_> {
 
         // A move first removes an expired entry at the new name. That is not the moved key.
         let is_of_former_key = change.head.is_expiry() && matches!(trail.awaited, Some((_, true)));
-        if change.head.leaves_key() {
+        if change.head.key_exists_after() {
             trail.is_intact = false;
         } else if !is_of_former_key {
             self.trails.remove(&name);

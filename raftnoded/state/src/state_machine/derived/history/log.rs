@@ -110,7 +110,7 @@ pub(crate) struct Head {
 
 impl Head {
     /// Whether the key exists after the change.
-    pub(crate) fn leaves_key(&self) -> bool {
+    pub(crate) fn key_exists_after(&self) -> bool {
         matches!(self.kind, EventKind::Put | EventKind::Change)
     }
 
@@ -332,7 +332,9 @@ pub(crate) fn first_chunk(
     };
 
     let changes = decode(id, number, &stored)?;
-    let last_removal = changes.iter().rfind(|change| !change.head.leaves_key());
+    let last_removal = changes
+        .iter()
+        .rfind(|change| !change.head.key_exists_after());
     let replaced: usize = changes.iter().map(|change| change.head.old_length).sum();
     Ok(Some(Chunk {
         number,

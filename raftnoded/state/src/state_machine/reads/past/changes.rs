@@ -119,7 +119,7 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
 
         // If this change was picked and its key exists afterwards, it waits in turn.
         if let Some((number, reached)) = ahead.next_if(|(_, next)| next.position == change.place)
-            && reached.head.leaves_key()
+            && reached.head.key_exists_after()
         {
             waiting.insert(&reached.key, number);
         }
@@ -191,7 +191,7 @@ fn events_of(
         let new = match (new, has_values) {
             (Some(new), true) => Some(news.unjoined(key, *new)?),
             (Some(new), false) => Some(news.brief(key, *new)?),
-            (None, _) if !head.leaves_key() => None,
+            (None, _) if !head.key_exists_after() => None,
             (None, true) => Some(last_written(reader, place)?),
             (None, false) => Some(record::brief(place, &record::require(reader, place)?)?),
         };
@@ -274,7 +274,7 @@ fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, Engin
         if change.head.revision > floor {
             return STOP;
         }
-        if !change.head.leaves_key() {
+        if !change.head.key_exists_after() {
             last_removal = last_removal.max(change.head.revision);
         }
         CONTINUE
@@ -448,7 +448,7 @@ fn pick_newest(
         // This filter needs a lookup, so it runs last.
         let is_still_deleted = || -> Result<bool, EngineError> {
             let place = Key::Entry(log.space.id, change.key);
-            Ok(!change.head.leaves_key() && log.reader.get(&place.encode())?.is_none())
+            Ok(!change.head.key_exists_after() && log.reader.get(&place.encode())?.is_none())
         };
         let is_wanted = change.place < before
             && list.revision.is_none_or(|wanted| revision == wanted)

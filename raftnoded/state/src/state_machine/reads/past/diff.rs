@@ -68,7 +68,7 @@ pub fn diff(
         // If no later change has replaced the entry of the second state, it is the current one.
         let after = match after {
             Some(old) => Some(later.read(key, old)?),
-            None if last.leaves_key() => {
+            None if last.key_exists_after() => {
                 let found = Found::read(view, place, record::require(view, place)?)?;
                 Some(bits::joined(view, found)?.stored)
             }
@@ -157,7 +157,7 @@ fn first_changed(
         // has replaced the entry that the key had in it.
         match (first.get_mut(change.key), change.head.revision <= page.to) {
             (Some(known), true) => known.last = change.head,
-            (Some(known), false) if known.last.leaves_key() => {
+            (Some(known), false) if known.last.key_exists_after() => {
                 known.after = known.after.or(change.old)
             }
             (None, true) => {

@@ -256,7 +256,8 @@ impl<'a> Past<'a> {
         let mut growth = 0;
         self.log.after(self.revision, |change| {
             if range.contains(change.key) {
-                growth += i64::from(change.head.leaves_key()) - i64::from(change.old.is_some());
+                growth +=
+                    i64::from(change.head.key_exists_after()) - i64::from(change.old.is_some());
             }
             CONTINUE
         })?;
