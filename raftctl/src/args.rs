@@ -144,7 +144,7 @@ pub(crate) struct LifetimeArgs {
     ttl: Option<Duration>,
     /// Expire the key together with this lease
     #[arg(long, value_name = "ID", value_parser = parse_lease)]
-    lease: Option<LeaseId>,
+    pub(crate) lease: Option<LeaseId>,
     /// Never expire the key, even if the namespace has a default TTL
     #[arg(long)]
     no_ttl: bool,

@@ -56,6 +56,42 @@ async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
 }
 
 #[tokio::test]
+async fn the_lease_of_another_user_gets_no_advice_to_become_an_admin() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let raftctl = cluster.raftctl(0);
+    write(&raftctl, "put config n 1");
+    let granted = done(&raftctl, "lease grant 1h -o plain");
+    let id = granted.split('\t').next().expect("id");
+    let token = done(&raftctl, "user add web write:config");
+    let web = raftctl.with_token(Some(&token.trim().parse().expect("token")));
+
+    let txn =
+        r#"{"namespace": "config", "then": [{"put": {"key": "n", "value": "2", "lease": @}}]}"#;
+    let txn = txn.replace('@', id);
+    let mut refusals = vec![web.run_with_input(txn.as_bytes(), &["txn"])];
+    for line in [
+        "lease revoke",
+        "lease keepalive",
+        "lease show",
+        "put config n 2 --lease",
+        "touch config n --lease",
+        "incr config n --lease",
+    ] {
+        refusals.push(run(&web, &format!("{line} {id}")));
+    }
+
+    for refused in refusals {
+        assert_eq!(refused.code, 8, "{refused:?}");
+        has(
+            &refused.stderr,
+            &format!("lease {id} belongs to another user"),
+        );
+        has(&refused.stderr, "lease grant TTL`");
+        assert!(!refused.stderr.contains("--add"), "{refused:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_user_with_one_folder_gets_advice_that_fits() {
     let cluster = Access::Closed.start(1, &[]).await;
     let raftctl = cluster.raftctl(0);

@@ -1,6 +1,6 @@
 //! Improves the error of a command with what the command line, the context or a further request tells.
 
-use common::{Error, Rejection};
+use common::{Error, Rejection, types::LeaseId};
 
 use crate::{
     cluster::MEMBER_TIMEOUT,
@@ -13,12 +13,18 @@ use crate::{
 pub(super) const NAMESPACE_FIRST: &str =
     "the namespace comes first, and a key or prefix is a separate argument";
 
-/// Converts the error that ends a command. `needs` has the keys that the command reads and writes.
+/// Converts the error that ends a command. `needs` has the keys that the command reads and writes, and `lease`
+/// is the lease that it names.
 pub(super) async fn improve(
     error: Error,
     needs: &[grant::Need<'_>],
+    lease: Option<LeaseId>,
     invocation: &Invocation,
 ) -> Failure {
+    if let Some(failure) = grant::explain_foreign_lease(&error, lease.as_slice()) {
+        return failure;
+    }
+
     // `better` yields a more helpful failure, or `None` if there is no advice.
     let better = async {
         match &error {

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
-use common::transport::MAX_TIMEOUT;
+use common::{transport::MAX_TIMEOUT, types::LeaseId};
 
 use crate::{
     args::duration,
@@ -389,7 +389,8 @@ impl Cli {
                 Err(Failure::Api(error).with_other_hint(advice::NAMESPACE_FIRST))
             }
             Err(Failure::Api(error)) => {
-                Err(advice::improve(error, &self.command.needs(), invocation).await)
+                let (needs, lease) = (self.command.needs(), self.command.lease());
+                Err(advice::improve(error, &needs, lease, invocation).await)
             }
             result => result,
         }
@@ -467,6 +468,17 @@ impl Command {
                 Vec::from_iter(only.map(|(namespace, key)| Need::write(namespace, key)))
             }
             _ => Vec::from_iter(only.map(|(namespace, key)| Need::read(namespace, key))),
+        }
+    }
+
+    /// Returns the lease that the arguments name. None of these commands needs the grant `admin` for anything else.
+    fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Self::Put(args) => args.lifetime.lease,
+            Self::Touch(args) => args.lifetime.lease,
+            Self::Incr(args) => args.lifetime.lease,
+            Self::Lease(command) => command.lease(),
+            _ => None,
         }
     }
 

@@ -36,7 +36,7 @@ pub(crate) struct Args {
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
     #[command(flatten)]
-    lifetime: LifetimeArgs,
+    pub(crate) lifetime: LifetimeArgs,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

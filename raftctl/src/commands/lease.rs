@@ -85,6 +85,18 @@ pub(crate) enum Command {
     },
 }
 
+impl Command {
+    /// Returns the lease that the command names.
+    pub(crate) fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Self::Keepalive { id, .. } | Self::Revoke { id, .. } | Self::Show { id, .. } => {
+                Some(*id)
+            }
+            Self::Grant { .. } | Self::Ls { .. } => None,
+        }
+    }
+}
+
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
@@ -218,7 +230,9 @@ async fn keep_alive(
             Err(_) if has_failed => {}
             Err(error) => {
                 has_failed = true;
-                output.note(format!("not kept alive this time: {error}"));
+                let reason = grant::explain_foreign_lease(&error, &[info.id])
+                    .map_or_else(|| error.to_string(), |failure| failure.to_string());
+                output.note(format!("not kept alive this time: {reason}"));
             }
         }
     }

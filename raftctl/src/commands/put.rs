@@ -70,7 +70,7 @@ pub(crate) struct Args {
     #[arg(long = "type", value_name = "TYPE", value_parser = parse_type)]
     value_type: Option<ValueType>,
     #[command(flatten)]
-    lifetime: LifetimeArgs,
+    pub(crate) lifetime: LifetimeArgs,
     /// Keep the current TTL or lease of the key
     #[arg(long, group = "lifetime")]
     keep_ttl: bool,

@@ -21,7 +21,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) at: KeyArgs,
     #[command(flatten)]
-    lifetime: LifetimeArgs,
+    pub(crate) lifetime: LifetimeArgs,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

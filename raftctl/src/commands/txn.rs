@@ -11,7 +11,7 @@ use common::{
     Client,
     json::{self, Transaction},
     protocol::TypedPut,
-    types::{Operation, Txn, TxnReply, TxnResult},
+    types::{LeaseId, Lifetime, Operation, Txn, TxnReply, TxnResult},
 };
 
 use super::{
@@ -101,6 +101,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Ok(reply) => reply,
         Err(error) => {
             let advice = grant::explain(&error, &needs(txn), &client).await;
+            let advice = advice.or_else(|| grant::explain_foreign_lease(&error, &leases(txn)));
             return Err(advice.unwrap_or_else(|| error.into()));
         }
     };
@@ -149,6 +150,19 @@ fn needs(txn: &Txn) -> Vec<Need<'_>> {
         }
     }
     needs
+}
+
+/// Returns the leases that either branch names.
+fn leases(txn: &Txn) -> Vec<LeaseId> {
+    let mut leases = Vec::new();
+    for operation in txn.operations() {
+        if let Operation::Put(put) = operation
+            && let Lifetime::Lease(id) = put.lifetime
+        {
+            leases.push(id);
+        }
+    }
+    leases
 }
 
 /// Returns the keys that either branch writes in each namespace.

@@ -3,14 +3,16 @@
 //! The cluster names a grant for the whole namespace, and only for the first request that it refuses. For a lease, it
 //! names `write:default`, although any grant to write is enough. So each command lists its [`Need`]s, and the advice
 //! has a grant for the folder of each: `write:shop/app/` for a put of `app/pool`.
+//!
+//! For the lease of another user, the cluster names `admin`. The advice is then to get a new lease instead.
 
 use common::{
     Client, Error,
-    types::{Consistency, Grant, Scope, WhoAmI},
+    types::{Consistency, Grant, LeaseId, Scope, WhoAmI},
 };
 
 use super::folder;
-use crate::output::{Failure, shell::word};
+use crate::output::{Failure, command, hint, shell::word};
 
 /// The maximum number of grants in one advice. A transaction may need thousands.
 const MAX_GRANTS: usize = 10;
@@ -116,6 +118,30 @@ pub(crate) fn explain_lease(error: Error) -> Failure {
     Failure::Api(error).with_message(message).with_hint(hint)
 }
 
+/// Explains the refusal of another user's lease, for which the cluster advises the grant `admin`.
+///
+/// `leases` has those that the request names. The request must have no other reason to need `admin`.
+pub(crate) fn explain_foreign_lease(error: &Error, leases: &[LeaseId]) -> Option<Failure> {
+    let Error::Forbidden {
+        missing: Grant::Admin,
+        ..
+    } = error
+    else {
+        return None;
+    };
+
+    // The error does not say which lease was refused.
+    let first = leases.first()?;
+    let lease = match leases.iter().all(|id| id == first) {
+        true => format!("lease {first}"),
+        false => "one of the leases".to_owned(),
+    };
+
+    let message = format!("{lease} belongs to another user; only its owner or an admin may use it");
+    let failure = Failure::Api(error.clone()).with_message(message);
+    Some(failure.with_hint(hint![command("lease grant TTL"), " creates your own lease"]))
+}
+
 /// Returns the scope that an error names, if it refuses to read or write keys.
 fn refused_scope(error: &Error) -> Option<&Scope> {
     match error {
@@ -215,6 +241,29 @@ mod tests {
         ];
         let found = advised(&needs, "read:shop/held/");
         assert_eq!(found.as_deref(), Some("write:shop/a/ read:other/a/"));
+    }
+
+    #[test]
+    fn the_lease_of_another_user_does_not_lead_to_the_grant_admin() {
+        let lacks = |missing| Error::Forbidden {
+            user: "web".to_owned(),
+            missing,
+        };
+        let error = lacks(Grant::Admin);
+
+        let failure = explain_foreign_lease(&error, &[178, 178]).unwrap();
+        assert_eq!(
+            failure.in_full(),
+            "lease 178 belongs to another user; only its owner or an admin may use it \
+             (`raftctl lease grant TTL` creates your own lease)"
+        );
+        assert_eq!((failure.exit().0, failure.code()), (8, "forbidden"));
+
+        let failure = explain_foreign_lease(&error, &[178, 179]).unwrap();
+        assert!(failure.to_string().starts_with("one of the leases "));
+
+        assert!(explain_foreign_lease(&error, &[]).is_none());
+        assert!(explain_foreign_lease(&lacks(Grant::Write("shop".into())), &[178]).is_none());
     }
 
     #[test]
