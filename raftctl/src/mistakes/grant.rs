@@ -192,7 +192,7 @@ fn advise(error: &Error, grants: &[Grant]) -> Option<Failure> {
     let words = Vec::from_iter(shown.iter().map(word));
     let failure = Failure::Api(error.clone()).with_message(format!("user {user} lacks {lack}"));
     Some(failure.with_hint(format!(
-        "an admin can allow the keys that this command needs: `raftctl user set {} --add {}`",
+        "an admin can run `raftctl user set {} --add {}`; a grant covers all keys that begin with its prefix",
         word(user),
         words.join(" ")
     )))
@@ -277,6 +277,11 @@ mod tests {
         assert_eq!(
             failure.to_string(),
             "user web lacks the grant write:shop/job/"
+        );
+        assert_eq!(
+            failure.hint().unwrap().to_string(),
+            "an admin can run `raftctl user set web --add write:shop/job/`; \
+             a grant covers all keys that begin with its prefix"
         );
         assert!(!explain_lease(error).to_string().contains("default"));
     }
