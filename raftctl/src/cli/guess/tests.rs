@@ -86,6 +86,11 @@ fn other_guesses_get_a_tip() {
         ("cp ns a b --ttl 1h", "touch NS KEY"),
         ("mv ns a b --ttl 1h", "touch NS KEY"),
         ("edit ns a --ttl 1h", "touch NS KEY"),
+        ("auth can-i get pods", "`raftctl whoami`"),
+        ("auth can-i --list", "`raftctl whoami`"),
+        ("user add bob", "user add NAME read:NS"),
+        ("user set bob", "user set NAME --add read:NS"),
+        ("role set staff --add", "role set NAME --add read:NS"),
         ("ns creat a", "'create'"),
     ] {
         let hint = usage_failure(&parse(guess).unwrap_err())
