@@ -3,6 +3,8 @@
 //! Every command accepts every setting. `--help` lists only those that matter for the command, and fits 48 lines of
 //! 80 columns. `--help-all` and the manual pages list all.
 
+use std::ffi::OsString;
+
 use clap::{
     Arg, ArgAction, Command,
     error::{ContextKind, ContextValue},
@@ -122,8 +124,12 @@ const PAGES: &[(&str, &str, &str)] = &[
 /// Unknown words, and what to use instead.
 const TIPS: &[(&str, &str)] = &[
     (
-        "start run serve server agent up --dev",
+        "start run serve server agent up",
         "`raftnoded` without a command starts a member",
+    ),
+    (
+        "--dev",
+        "for a trial, `raftnoded --data-dir demo` starts a member",
     ),
     (
         "stop restart",
@@ -256,12 +262,70 @@ pub(super) fn add_tip(mut error: clap::Error, first: &str) -> clap::Error {
     error
 }
 
+/// Returns a warning for each word of a valid command line that looks like a long option with one dash.
+///
+/// clap reads Consul's `-dev` as `-d ev`, and `-version` as `-v ersion`. Both name a data directory, and a script may
+/// rely on such a form, so it is no error.
+pub(super) fn single_dash_warnings(command: &Command, words: &[OsString]) -> Vec<String> {
+    let warning = |word: &str| {
+        let (short, value) = word.split_at_checked(2)?;
+        let starts_with_letter = value.starts_with(|first: char| first.is_ascii_lowercase());
+        if !matches!(short, "-d" | "-v") || !starts_with_letter {
+            return None;
+        }
+
+        let name = word[1..].split('=').next()?;
+        let long = format!("--{name}");
+        let mut names = command.get_arguments().filter_map(Arg::get_long);
+        let tip = match TIPS.iter().find(|(words, _)| has(words, &long)) {
+            Some((_, tip)) => (*tip).to_owned(),
+            None if names.any(|known| known == name) => {
+                format!("a long option has two dashes: {long}")
+            }
+            None => "`raftnoded --help` lists the options".to_owned(),
+        };
+        Some(format!(
+            "`{word}` is read as `{short} {value}`, which puts the data in a folder `{value}`; \
+             if you mean that, write it with the space; otherwise, {tip}"
+        ))
+    };
+
+    let options = words.iter().skip(1).take_while(|word| *word != "--");
+    options.filter_map(|word| warning(word.to_str()?)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
 
     use super::*;
     use crate::program::Arguments;
+
+    #[test]
+    fn a_long_option_with_one_dash_gets_a_warning() {
+        let warnings = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(OsString::from));
+            let mut command = describe(Arguments::command(), false);
+            command.try_get_matches_from_mut(&words).unwrap();
+            single_dash_warnings(&command, &words).join("\n")
+        };
+
+        for (word, reading, tip) in [
+            ("-dev", "`-d ev`", "`raftnoded --data-dir demo`"),
+            ("-data-dir=x", "`-d ata-dir=x`", "two dashes: --data-dir"),
+            ("-datacenter=a", "`-d atacenter=a`", "`raftnoded --help`"),
+            ("-verbose", "`-v erbose`", "--log-level debug"),
+            ("-version", "`-v ersion`", "two dashes: --version"),
+        ] {
+            let warning = warnings(&format!("raftnoded {word}"));
+            assert!(warning.contains(reading), "{warning}");
+            assert!(warning.contains(tip), "{warning}");
+        }
+
+        for options in ["-d", "-d ev", "-d=ev", "-v/data", "-t5", "--data-dir dev"] {
+            assert_eq!(warnings(&format!("raftnoded {options}")), "", "{options}");
+        }
+    }
 
     #[test]
     fn each_setting_has_a_group() {

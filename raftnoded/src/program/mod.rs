@@ -69,6 +69,10 @@ struct Arguments {
 
     #[command(subcommand)]
     command: Option<Command>,
+
+    /// Warnings about words that the user may have meant differently.
+    #[arg(skip)]
+    warnings: Vec<String>,
 }
 
 impl Arguments {
@@ -81,6 +85,8 @@ impl Arguments {
         let matches = command.try_get_matches_from_mut(&words);
         let matches = matches.map_err(|error| help::add_tip(error, first))?;
         let mut arguments = Self::from_arg_matches(&matches)?;
+        arguments.warnings = help::single_dash_warnings(&command, &words);
+
         let options = &mut arguments.options;
         if matches.contains_id("database") && options.database.is_none() {
             if options.store == Some(Store::Memory) {
@@ -173,6 +179,13 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
         armed.map_err(|error| Failure::new(SETTINGS, format!("{variable}: {error}")))?;
     }
 
+    // A member logs the warnings instead, because its log may be JSON.
+    if arguments.command.is_some() {
+        for warning in &arguments.warnings {
+            print_error(&format!("warning: {warning}\n"));
+        }
+    }
+
     // Collect the settings. Flags and environment variables take precedence over the file.
     check_environment(failpoints)?;
     let mut given = arguments.options;
@@ -217,7 +230,7 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
         Some(Command::Init(init)) => maintenance::run_init(&init, &given, &config)?,
         Some(Command::Restore(restore)) => maintenance::run_restore(&restore, &given, &config)?,
         Some(Command::Recover(recover)) => maintenance::run_recover(&recover, &given, &config)?,
-        None => return run(config),
+        None => return run(config, &arguments.warnings),
     }
 
     Ok(())
@@ -260,9 +273,12 @@ fn start_log(config: &Config, stderr: NonBlocking) -> Result<LogFormat, Failure>
 }
 
 /// Runs a member. With a JSON log, the reason for a failure is in the log only.
-fn run(config: Config) -> Result<(), Failure> {
+fn run(config: Config, warnings: &[String]) -> Result<(), Failure> {
     let mut output = Output::open();
     let format = start_log(&config, output.stderr.clone())?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
 
     raise_file_limit();
 
