@@ -81,8 +81,12 @@ pub(crate) fn of_member(
     for alarm in new(&after.alarms, &before.alarms) {
         events.push((theme::WARNING, format!("{name}: {alarm}")));
     }
-    for alarm in new(&before.alarms, &after.alarms) {
-        events.push((theme::GOOD, format!("{name}, resolved: {alarm}")));
+
+    // A new process may not have noticed the cause of an alarm yet, so a missing alarm proves nothing after a restart.
+    if !restarted {
+        for alarm in new(&before.alarms, &after.alarms) {
+            events.push((theme::GOOD, format!("{name}, resolved: {alarm}")));
+        }
     }
 
     match (&before.read_only, &after.read_only) {
@@ -222,6 +226,21 @@ mod tests {
                 "n2 accepts writes again"
             ]
         );
+    }
+
+    #[test]
+    fn a_restart_resolves_no_alarm() {
+        let mut after = status(2, Role::Follower, Some(1));
+        let before = MemberStatus {
+            alarms: vec!["the clock is ahead".to_owned()],
+            ..after.clone()
+        };
+        let events = of_member(Some(&before), &after, None);
+        assert_eq!(events[0].1, "n2, resolved: the clock is ahead");
+
+        after.uptime = Duration::ZERO;
+        let events = of_member(Some(&before), &after, None);
+        assert_eq!(events, [(theme::WARNING, "n2 restarted".to_owned())]);
     }
 
     #[test]
