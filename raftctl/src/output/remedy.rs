@@ -79,7 +79,8 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
         .into(),
         Error::OtherCluster { address, first, .. } => format!(
             "find out which cluster has your data (`raftctl -e {first} ns ls`, `raftctl -e \
-             {address} ns ls`), then use only the endpoints of that cluster"
+             {address} ns ls`), then start the command or the dashboard again with only the \
+             endpoints of that cluster"
         )
         .into(),
         Error::Unreachable { .. } => {

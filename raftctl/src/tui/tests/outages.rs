@@ -243,6 +243,7 @@ fn an_address_with_another_cluster_is_not_compared_with_itself() {
     let different = text("b:1");
     assert!(different.contains("but b:1 to cluster"), "{different}");
     assert!(different.contains("only the endpoints"), "{different}");
+    assert!(different.contains("the dashboard again"), "{different}");
 }
 
 #[test]
