@@ -227,7 +227,7 @@ impl Invocation {
         self.look_after(None, also).await
     }
 
-    /// Asks like [`Invocation::look`]. If only nodes without a cluster respond, the members of `previous` remain.
+    /// Asks like [`Invocation::look`]. The survey stays with the cluster of `previous` while any of its members responds.
     pub(crate) async fn look_after(
         &self,
         previous: Option<&Survey>,

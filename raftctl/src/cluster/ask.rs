@@ -12,7 +12,7 @@ use common::{
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::time::Instant;
 
-use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
+use super::{CatchUp, Health, Kind, KnownCluster, MemberReport, Survey, label};
 
 /// The longest time for a connection attempt or the status of one member. A member that is down must
 /// not use up the time of a request.
@@ -76,7 +76,9 @@ pub(crate) async fn ask(
     ask_after(None, client, endpoints, limit).await
 }
 
-/// Asks like [`ask()`], for a caller that surveys repeatedly. [`assemble_after`] says what remains of `previous`.
+/// Asks like [`ask()`], for a caller that surveys repeatedly.
+///
+/// It also asks the [known addresses](Survey::known_addresses) of `previous`. [`assemble_after`] says what else remains of it.
 ///
 /// # Errors
 /// Those of [`ask()`].
@@ -106,9 +108,16 @@ async fn ask_once(
     endpoints: &[String],
     timeout: Duration,
 ) -> Result<Survey, Error> {
+    // The token of one member works only there. The others would reject it, which would end a wait for that member.
+    let asks_all_directly = client.credentials().and_then(Credentials::only).is_none();
+    let known: Vec<String> = match previous {
+        Some(previous) if asks_all_directly => previous.known_addresses().cloned().collect(),
+        _ => Vec::new(),
+    };
+
     // `next` has the routes to ask next, and `asked` all routes that were asked. `pending` has those whose request is
     // still in `waiting`.
-    let mut next: Vec<Route> = endpoints.iter().map(Route::from).collect();
+    let mut next: Vec<Route> = endpoints.iter().chain(&known).map(Route::from).collect();
     let mut asked: Vec<Route> = Vec::new();
     let mut waiting = FuturesUnordered::new();
     let mut pending: Vec<Route> = Vec::new();
@@ -188,7 +197,7 @@ async fn ask_once(
 
     // Name the members that cannot be reached from here. Skip that with the token of one member, because all others
     // then respond through that member.
-    if client.credentials().and_then(Credentials::only).is_none() {
+    if asks_all_directly {
         let members = survey.membership().map(|seen| &seen.member);
         let remark = remark_on_relayed(members.filter(|it| far.contains(&it.id))).await;
         survey.remarks.extend(remark);
@@ -244,6 +253,7 @@ fn silent(replies: &[Reply]) -> impl Iterator<Item = &Member> {
 
 /// Combines the replies of all members. A lag counts only beyond the [`allowance`].
 ///
+/// A cluster that `previous` knows wins against any other one, even if only one of its members responded.
 /// If only nodes without a cluster responded, the survey keeps the cluster and the members of the `previous` one.
 ///
 /// # Errors
@@ -263,9 +273,12 @@ pub(crate) fn assemble_after(
             Err(error) => errors.push((address, error)),
         }
     }
-    let Some(cluster_id) = majority_cluster(&reports).map(|id| follow_restore(id, &reports)) else {
+
+    let known = previous.map_or(&[][..], |previous| &previous.known[..]);
+    let Some((position, cluster_id)) = shown_cluster(known, &reports) else {
         return Err(unreachable(&errors));
     };
+
     let mut remarks = Vec::new();
     let mut strangers: Vec<String> = Vec::new();
     reports.retain(|(address, status)| {
@@ -356,8 +369,8 @@ pub(crate) fn assemble_after(
     members.sort_by(|a, b| {
         (a.member.id, &a.member.client_address).cmp(&(b.member.id, &b.member.client_address))
     });
-    Ok(Survey {
-        cluster_id: kept.map_or(cluster_id, |kept| kept.cluster_id.clone()),
+    let mut survey = Survey {
+        cluster_id: kept.map_or(&cluster_id, |kept| &kept.cluster_id).clone(),
         term: leader.term.max(kept.map_or(0, |kept| kept.term)),
         leader: leader.member,
         commit,
@@ -367,14 +380,32 @@ pub(crate) fn assemble_after(
         remarks,
         rivals,
         is_closed: false,
+        known: known.to_vec(),
         relay: None,
         allowance,
         in_contact: leader.in_contact,
         quorum_lost: leader.quorum_lost,
-    })
+    };
+    if !cluster_id.is_empty() {
+        survey.remember_cluster(position);
+    }
+    Ok(survey)
 }
 
 impl Survey {
+    /// Records the cluster of this survey at a position among the known ones, and forgets those after it.
+    fn remember_cluster(&mut self, position: usize) {
+        // A member may know its cluster before it knows the members. The earlier addresses then remain.
+        let addresses = match self.known.get(position) {
+            Some(known) if self.voters == 0 => known.addresses.clone(),
+            _ => self.addresses(),
+        };
+
+        let id = self.cluster_id.clone();
+        self.known.truncate(position);
+        self.known.push(KnownCluster { id, addresses });
+    }
+
     /// Marks all members as unreachable, after none has responded. The cluster id, the term and the commit index stay.
     ///
     /// `reason_at` returns why an address did not respond, if that is known.
@@ -600,6 +631,25 @@ pub(crate) fn chosen_cluster(current: &str, reports: &[(String, MemberStatus)]) 
         current => current.to_owned(),
     };
     follow_restore(id, reports)
+}
+
+/// Returns the cluster that a survey shows, as its position among the `known` ones and its id. `None` without reports.
+///
+/// That is the earliest known cluster that has responded, or one that was restored from it. Otherwise it is the cluster
+/// of most reports, and its position is after the known ones.
+fn shown_cluster(
+    known: &[KnownCluster],
+    reports: &[(String, MemberStatus)],
+) -> Option<(usize, String)> {
+    for (position, cluster) in known.iter().enumerate() {
+        let id = chosen_cluster(&cluster.id, reports);
+        if reports.iter().any(|(_, status)| status.cluster_id == id) {
+            return Some((position, id));
+        }
+    }
+
+    let id = follow_restore(majority_cluster(reports)?, reports);
+    Some((known.len(), id))
 }
 
 /// Returns the cluster of most reports; if several have as many, that of the first.

@@ -12,6 +12,10 @@
 //! leader. The membership comes from the member with the highest term and, within it, the highest
 //! applied index. The lag of a member is the distance to the highest commit index that any of them
 //! reports.
+//!
+//! Nodes of several clusters may respond, for example if a stray node has taken the address of a member. A single survey
+//! shows the cluster of most replies. A series of surveys ([`ask_after`]) shows the earliest of its clusters that still
+//! responds. So it leaves a cluster only while none of its members responds, and returns as soon as one does.
 
 mod ask;
 pub(crate) mod effect;
@@ -291,6 +295,14 @@ pub(crate) fn quota(info: &NamespaceInfo) -> Option<(u64, &'static str)> {
     keys.max(bytes)
 }
 
+/// A cluster that a series of surveys has shown.
+#[derive(Clone, Debug)]
+struct KnownCluster {
+    id: String,
+    /// The client addresses of its members, as last reported.
+    addresses: Vec<String>,
+}
+
 /// The state of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
@@ -311,6 +323,8 @@ pub(crate) struct Survey {
     pub(crate) rivals: Vec<String>,
     /// Whether new members need a token.
     pub(crate) is_closed: bool,
+    /// The clusters of this series of surveys, the earliest first. Each one has replaced the one before it.
+    known: Vec<KnownCluster>,
     /// The address of a member that relays connections to the others.
     relay: Option<String>,
     /// See [`allowance`].
@@ -525,6 +539,28 @@ impl Survey {
         members
             .map(|seen| seen.member.client_address.clone())
             .collect()
+    }
+
+    /// Returns the id of the first cluster of this series of surveys, or of the one that was restored from it.
+    ///
+    /// The id is empty until a cluster has responded.
+    pub(crate) fn first_cluster(&self) -> &str {
+        self.known.first().map_or("", |first| &first.id)
+    }
+
+    /// Returns whether this survey shows another cluster than the first one of its series.
+    pub(crate) fn is_replaced(&self) -> bool {
+        !self.cluster_id.is_empty() && self.cluster_id != self.first_cluster()
+    }
+
+    /// Returns whether this series of surveys shows the cluster with this id, or would return to it.
+    pub(crate) fn knows(&self, cluster_id: &str) -> bool {
+        self.known.iter().any(|known| known.id == cluster_id)
+    }
+
+    /// Returns the client addresses of the members of this cluster, and of the clusters that it has replaced.
+    pub(crate) fn known_addresses(&self) -> impl Iterator<Item = &String> {
+        self.known.iter().flat_map(|known| &known.addresses)
     }
 
     /// Returns whether a member that knows the cluster has responded.

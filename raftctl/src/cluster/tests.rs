@@ -461,6 +461,68 @@ pub(crate) fn survey_after(previous: &Survey, status: MemberStatus) -> Survey {
     assemble_after(Some(previous), replies, Duration::ZERO).unwrap()
 }
 
+/// A cluster of one at the address of a member.
+pub(crate) fn stray_node(id: u64, cluster_id: &str) -> MemberStatus {
+    MemberStatus {
+        cluster_id: cluster_id.to_owned(),
+        members: vec![member(id)],
+        ..status(id, Role::Leader, Some(id))
+    }
+}
+
+/// The survey that follows `previous` if these nodes respond.
+fn next_survey(previous: &Survey, statuses: Vec<MemberStatus>) -> Survey {
+    let reply = |status: MemberStatus| -> Reply { (status.client_address.clone(), Ok(status)) };
+    let replies = statuses.into_iter().map(reply).collect();
+    assemble_after(Some(previous), replies, Duration::ZERO).unwrap()
+}
+
+#[test]
+fn one_member_of_the_first_cluster_outweighs_a_stray_node() {
+    let statuses = vec![stray_node(1, "decade"), status(3, Role::Candidate, None)];
+    let after = next_survey(&survey(all_well(), &[]), statuses);
+
+    assert_eq!(after.cluster_id, "c0ffee");
+    assert!(!after.is_replaced());
+    assert_eq!(after.reasons()[0], "1 of 3 voters up, 2 needed");
+    let displaced = after.member(1).unwrap();
+    assert!(matches!(displaced.answer, Err(NoReport::Stranger)));
+}
+
+#[test]
+fn surveys_keep_asking_the_first_cluster_and_return_to_it() {
+    let first = survey(all_well(), &[]);
+    let asks_first_cluster = |later: &Survey| {
+        let asked = Vec::from_iter(later.known_addresses().cloned());
+        asked.starts_with(&first.addresses())
+    };
+
+    let replaced = survey_after(&first, stray_node(1, "decade"));
+    assert_eq!(replaced.cluster_id, "decade");
+    assert!(replaced.is_replaced());
+    assert!(asks_first_cluster(&replaced));
+    assert!(asks_first_cluster(&survey_after(&replaced, empty_node(1))));
+
+    let statuses = vec![stray_node(1, "decade"), status(2, Role::Candidate, None)];
+    let back = next_survey(&replaced, statuses);
+    assert_eq!(back.cluster_id, "c0ffee");
+    assert!(!back.is_replaced());
+    assert!(!back.knows("decade"));
+}
+
+#[test]
+fn a_cluster_that_has_replaced_the_first_also_outweighs_a_stray_node() {
+    let successor = MemberStatus {
+        cluster_id: "decade".to_owned(),
+        ..status(3, Role::Candidate, None)
+    };
+    let replaced = survey_after(&survey(all_well(), &[]), successor.clone());
+
+    let after = next_survey(&replaced, vec![stray_node(1, "facade"), successor]);
+    assert_eq!(after.cluster_id, "decade");
+    assert!(after.is_replaced());
+}
+
 #[test]
 fn a_node_without_a_cluster_does_not_erase_the_previous_survey() {
     let before = survey(all_well(), &[]);

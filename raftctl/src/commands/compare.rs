@@ -49,7 +49,7 @@ pub(crate) async fn run(
 
     // Survey all members, to learn whose data differs. The leader alone cannot tell, because it exits if its own data
     // differs.
-    let after = invocation.look(&cluster.addresses()).await?;
+    let after = invocation.look_after(Some(cluster), &[]).await?;
     let odd = Vec::from_iter(after.membership().filter_map(|seen| {
         let id = seen.member.id;
         (after.differs(id) || after.is_in_dispute(id)).then(|| label(&seen.member))

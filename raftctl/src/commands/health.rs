@@ -75,8 +75,9 @@ async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error>
     let began = Instant::now();
     let output = &invocation.output;
     let bar = output.progress(None, "{spinner} {elapsed}  waiting: {wide_msg}");
+    let mut previous = None;
     let last = loop {
-        let checked = invocation.look(&[]).await;
+        let checked = invocation.look_after(previous.as_ref(), &[]).await;
         let reason = match &checked {
             Ok(cluster) if cluster.worst() > Severity::Notice => cluster.reasons().join("; "),
             Ok(cluster) => match still_joining(cluster) {
@@ -92,6 +93,7 @@ async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error>
         }
         bar.suspend(|| output.verbose(&format!("waiting: {reason}")));
         bar.set_message(escape(reason));
+        previous = checked.ok().or(previous);
         tokio::time::sleep(PAUSE.min(left)).await;
     };
     bar.finish_and_clear();

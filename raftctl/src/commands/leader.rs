@@ -89,7 +89,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     );
     // Only JSON has the term. The transfer is done, even if no member responds now.
     let after = match output.format() {
-        Format::Json => invocation.look(&cluster.addresses()).await.ok(),
+        Format::Json => invocation.look_after(Some(&cluster), &[]).await.ok(),
         Format::Table | Format::Plain => None,
     };
     let term = after.map(|after| after.term);

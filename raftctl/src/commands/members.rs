@@ -649,7 +649,9 @@ impl Changes<'_> {
         let mut last_seen = self.cluster.member(id).map(|seen| seen.member.clone());
 
         let outcome = loop {
-            let progress = match self.invocation.look(&known).await {
+            let progress = match self.invocation.look_after(Some(self.cluster), &known).await {
+                // The members of another cluster say nothing about this change.
+                Ok(cluster) if cluster.is_replaced() => "only another cluster responds".to_owned(),
                 Ok(cluster) if wait.is_none() || is_done(&cluster) => break Ok(cluster),
                 Ok(cluster) => {
                     // Remember new addresses, because the new member may soon be the only one.

@@ -1,7 +1,6 @@
 //! `raftctl status`.
 
 use std::{
-    collections::BTreeSet,
     fmt::Display,
     time::{Duration, Instant, SystemTime},
 };
@@ -124,35 +123,6 @@ fn heading(cluster: &Survey, style: Style) -> String {
     )
 }
 
-/// The client addresses of the members that a watch has seen.
-#[derive(Default)]
-struct Addresses {
-    /// Those that the next survey asks, besides the endpoints.
-    to_ask: Vec<String>,
-    /// Those of all surveys so far, also of other clusters.
-    ever_seen: BTreeSet<String>,
-}
-
-impl Addresses {
-    /// Chooses the addresses that the next survey asks: those of the members in this survey.
-    ///
-    /// A node that is empty or still reads its data cannot say who the members are. If no member that knows the cluster
-    /// has responded, the next survey asks every address seen so far, as it does when no node responds.
-    fn on_survey(&mut self, cluster: &Survey) {
-        if cluster.has_informed_member() {
-            self.to_ask = cluster.addresses();
-            self.ever_seen.extend(cluster.addresses());
-        } else {
-            self.on_silence();
-        }
-    }
-
-    /// Adds the former members, because the last cluster may have been a stray node at a member's address.
-    fn on_silence(&mut self) {
-        self.to_ask = self.ever_seen.iter().cloned().collect();
-    }
-}
-
 /// Prints the status again and again. On a terminal, it stays in place. If the cluster stops
 /// responding, the last status stays, with its age.
 async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
@@ -166,13 +136,12 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let mut outage = Outage::new("the status", output);
     let mut last: Option<(Survey, Instant)> = None;
     let mut leader_change = String::new();
-    let mut addresses = Addresses::default();
     loop {
         let previous = last.as_ref().map(|(cluster, _)| cluster);
         let asked = tokio::select! {
             asked = async {
                 ticks.tick().await;
-                invocation.look_after(previous, &addresses.to_ask).await
+                invocation.look_after(previous, &[]).await
             } => asked,
             caught = signals.next() => return Err(caught.into()),
             () = &mut gone => return Ok(()),
@@ -182,7 +151,6 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
         match asked {
             Ok(cluster) => {
                 outage.over();
-                addresses.on_survey(&cluster);
 
                 let leader =
                     |cluster: &Survey| cluster.leader.as_ref().map(|it| label(it).to_owned());
@@ -212,8 +180,6 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 last = Some((cluster, Instant::now()));
             }
             Err(error) if last.is_some() && error.is_retryable() => {
-                addresses.on_silence();
-
                 if in_place {
                     stale = error.to_string();
                 } else {
@@ -245,7 +211,10 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
 fn replacement_note(before: &Survey, after: &Survey, now: &impl Display) -> Option<String> {
     let (old, new) = (&before.cluster_id, &after.cluster_id);
     let is_replaced = old != new && !old.is_empty() && !new.is_empty();
-    is_replaced.then(|| format!("the cluster was replaced at {now}"))
+    is_replaced.then(|| match before.knows(new) {
+        true => format!("the former cluster replies again since {now}"),
+        false => format!("the cluster was replaced at {now}"),
+    })
 }
 
 /// Returns what draws a text from the upper left corner, cut to the height of the terminal.
@@ -272,7 +241,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::cluster::tests::{empty_node, member, status, survey, survey_after};
+    use crate::cluster::tests::{member, status, stray_node, survey, survey_after};
 
     /// n2 leads; n1 is behind and its disk fills up, n3 is down, n4 joins by snapshot.
     fn in_trouble() -> Survey {
@@ -337,29 +306,14 @@ note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once i
     }
 
     #[test]
-    fn a_watch_asks_the_former_members_after_a_stray_cluster_has_stopped() {
-        let all = [1, 2, 3].map(|id| member(id).client_address);
-        let mut addresses = Addresses::default();
-        let real = survey(vec![status(1, Role::Leader, Some(1))], &[2, 3]);
-        addresses.on_survey(&real);
+    fn a_watch_notes_that_its_first_cluster_has_returned() {
+        let stray = survey_after(&in_trouble(), stray_node(1, "decade"));
+        let back = survey_after(&stray, status(3, Role::Candidate, None));
 
-        // n1 starts empty as a cluster by itself.
-        let alone = MemberStatus {
-            cluster_id: "decade".to_owned(),
-            members: vec![member(1)],
-            ..status(1, Role::Leader, Some(1))
-        };
-        let stray = survey_after(&real, alone);
-        addresses.on_survey(&stray);
-        assert_eq!(addresses.to_ask, [member(1).client_address]);
-
-        addresses.on_silence();
-        assert_eq!(addresses.to_ask, all);
-
-        // An empty node in the place of the stray cluster has the same effect as silence.
-        addresses.on_survey(&stray);
-        addresses.on_survey(&survey_after(&stray, empty_node(1)));
-        assert_eq!(addresses.to_ask, all);
+        assert_eq!(
+            replacement_note(&stray, &back, &"noon").as_deref(),
+            Some("the former cluster replies again since noon")
+        );
     }
 
     #[test]

@@ -119,10 +119,6 @@ pub(crate) struct Monitor {
     pub(crate) now: Instant,
     clock: SystemTime,
     pub(crate) endpoints: Vec<String>,
-    /// The id of the client's cluster, as [`cluster::chosen_cluster`] derives it. Empty until a member has replied.
-    own_cluster: String,
-    /// The addresses of the members of that cluster. Empty until it has been in the picture.
-    own_addresses: Vec<String>,
     is_closed: bool,
     /// By address.
     pub(crate) probes: BTreeMap<String, Probe>,
@@ -157,8 +153,6 @@ impl Monitor {
             clock: SystemTime::now(),
             probes: probes.collect(),
             endpoints,
-            own_cluster: String::new(),
-            own_addresses: Vec::new(),
             is_closed,
             survey: None,
             heard: None,
@@ -227,7 +221,7 @@ impl Monitor {
 
         // The client's cluster may return, so its members are still polled.
         if self.is_replaced() {
-            for address in &self.own_addresses {
+            for address in self.survey.iter().flat_map(Survey::known_addresses) {
                 if !routes.iter().any(|route| route.address() == address) {
                     routes.insert(Route::from(address));
                 }
@@ -238,8 +232,7 @@ impl Monitor {
 
     /// Returns whether the picture shows another cluster than the client's.
     pub(crate) fn is_replaced(&self) -> bool {
-        let shown = self.survey.as_ref().map_or("", |survey| &survey.cluster_id);
-        !shown.is_empty() && shown != self.own_cluster
+        self.survey.as_ref().is_some_and(Survey::is_replaced)
     }
 
     /// Returns an address that replies, if the last poll of this one has failed. It prefers an endpoint.
@@ -489,11 +482,8 @@ impl Monitor {
                 reports.extend(probe.status.clone().map(|last| (other.clone(), last)));
             }
         }
-        let chosen = cluster::chosen_cluster(&self.own_cluster, &reports);
-        if chosen != self.own_cluster {
-            self.own_cluster.clone_from(&chosen);
-            self.own_addresses.clear();
-        }
+        let first = self.survey.as_ref().map_or("", Survey::first_cluster);
+        let chosen = cluster::chosen_cluster(first, &reports);
         if !reports.iter().any(|(_, last)| last.cluster_id == chosen) {
             return Ok(());
         }
@@ -660,9 +650,6 @@ impl Monitor {
         if !known.is_empty() && !survey.cluster_id.is_empty() && known != survey.cluster_id {
             self.start_over(&survey.cluster_id);
         }
-        if survey.cluster_id == self.own_cluster && survey.voters > 0 {
-            self.own_addresses = survey.addresses();
-        }
 
         // An election runs while a majority is up but has no leader.
         let majority = survey.voters > 0 && survey.voters_up >= survey.quorum();
@@ -709,13 +696,13 @@ impl Monitor {
             probe.status.take_if(|it| it.cluster_id != cluster_id);
             probe.identified.take_if(|it| it.cluster_id != cluster_id);
         }
-        self.survey = None;
+        let before = self.survey.take();
         self.names.clear();
         self.samples.clear();
         self.elections.clear();
         self.catching_up.clear();
 
-        let has_returned = cluster_id == self.own_cluster && !self.own_addresses.is_empty();
+        let has_returned = before.is_some_and(|before| before.knows(cluster_id));
         let text = match has_returned {
             true => "the former cluster replies again",
             false => "the cluster was replaced",
