@@ -213,7 +213,7 @@ impl Invocation {
     pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
         self.output
             .verbose(&format!("asking {}", self.endpoints.join(", ")));
-        let survey = self.look(&[]).await?;
+        let survey = self.look().await?;
 
         for remark in &survey.remarks {
             self.output.note(remark);
@@ -221,13 +221,14 @@ impl Invocation {
         Ok(survey)
     }
 
-    /// Asks the endpoints, the addresses in `also`, and all members for their status. Unlike [`Invocation::survey`], it
-    /// prints no remarks, so a command can repeat it while it waits.
-    pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
-        self.look_after(None, also).await
+    /// Asks the endpoints and all members for their status. Unlike [`Invocation::survey`], it prints no remarks.
+    pub(crate) async fn look(&self) -> Result<Survey, Error> {
+        self.look_after(None, &[]).await
     }
 
-    /// Asks like [`Invocation::look`]. The survey stays with the cluster of `previous` while any of its members responds.
+    /// Asks like [`Invocation::look`], and also asks the addresses in `also`. A command repeats it while it waits.
+    ///
+    /// The survey stays with the cluster of `previous` while any of its members responds.
     pub(crate) async fn look_after(
         &self,
         previous: Option<&Survey>,

@@ -360,7 +360,7 @@ impl Changes<'_> {
             && invocation.context.is_none()
             && !self.cluster.is_closed
             && output.style().width.is_some()
-            && let Ok(after) = invocation.look(&[]).await
+            && let Ok(after) = invocation.look().await
         {
             let all = word(after.addresses().join(","));
             output.flush()?;

@@ -108,7 +108,7 @@ impl Kind {
                 keys.into_iter().chain(namespaces).flatten().collect()
             }
             Self::Member => {
-                let survey = invocation.look(&[]).await.ok()?;
+                let survey = invocation.look().await.ok()?;
                 let members = survey.membership();
                 members.map(|seen| seen.member.name.clone()).collect()
             }

@@ -99,7 +99,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
             // Find the tokens that no longer work since a restore. If that fails, mark none.
             let dead = invocation
-                .look(&[])
+                .look()
                 .await
                 .map(|it| it.dead_tokens())
                 .unwrap_or_default();

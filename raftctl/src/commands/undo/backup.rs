@@ -170,7 +170,7 @@ async fn search(
         Moment::Ago(ago) => SystemTime::now().checked_sub(ago)?.into(),
         moment => moment,
     };
-    let (client, cluster) = (invocation.client(), invocation.look(&[]).await.ok()?);
+    let (client, cluster) = (invocation.client(), invocation.look().await.ok()?);
     let leader = cluster.leader.as_ref()?;
     let logs = client.kept_logs().await.unwrap_or_default();
     let found = schedules.iter().map(async |info| {
