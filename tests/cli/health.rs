@@ -7,8 +7,8 @@ use std::{
 
 use crate::harness::cluster::{Access, Cluster, FAST_ELECTIONS, Raftctl, free_port, wait_for};
 
-/// Starts `health --wait`, and starts the members after its first check has failed.
-fn wait_for_start(raftctl: &Raftctl, cluster: &mut Cluster) {
+/// Starts `health --wait`, and calls `repair` after its first check has failed. Returns its stdout and stderr.
+fn wait_for_repair(raftctl: &Raftctl, repair: impl FnOnce()) -> (String, String) {
     let mut child = raftctl
         .command()
         .args(["health", "--wait", "1m", "--verbose"])
@@ -19,12 +19,18 @@ fn wait_for_start(raftctl: &Raftctl, cluster: &mut Cluster) {
     let mut stderr = BufReader::new(child.stderr.take().expect("pipe"));
     let mut steps = String::new();
     stderr.read_line(&mut steps).expect("stderr");
-    cluster.start_all();
+    repair();
     stderr.read_to_string(&mut steps).expect("stderr");
     let output = child.wait_with_output().expect("raftctl exits");
     assert!(steps.contains("waiting: "), "{steps}");
     assert!(output.status.success(), "{steps}");
-    let text = String::from_utf8_lossy(&output.stdout);
+    (String::from_utf8_lossy(&output.stdout).into_owned(), steps)
+}
+
+/// Starts `health --wait`, and starts the members after its first check has failed.
+fn wait_for_start(raftctl: &Raftctl, cluster: &mut Cluster) {
+    let (text, steps) = wait_for_repair(raftctl, || cluster.start_all());
+    assert!(!steps.contains("another cluster"), "{steps}");
     assert!(text.starts_with("healthy: "), "{text}");
     assert!(text.ends_with("3 of 3 members up\n"), "{text}");
     assert_eq!(text.lines().count(), 1, "{text}");
@@ -48,6 +54,26 @@ async fn waiting_survives_a_restart_of_a_closed_cluster_but_not_a_missing_token(
     let run = Raftctl::new(cluster.address(0)).run(&["health", "--wait"]);
     assert_eq!(run.code, 8, "{run:?}");
     assert!(!run.stderr.contains("not healthy after"), "{run:?}");
+}
+
+#[tokio::test]
+async fn waiting_warns_if_another_cluster_has_taken_the_address() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.member(2).kill();
+
+    // n1 returns empty, as a cluster by itself.
+    let (text, steps) = wait_for_repair(&cluster.raftctl(0), || {
+        cluster.kill_all();
+        let stray = cluster.member(0);
+        stray.wipe();
+        stray.unset("--peers");
+        stray.start();
+    });
+    assert!(text.ends_with("1 of 1 members up\n"), "{text}");
+    assert!(
+        steps.contains("warning: this is another cluster"),
+        "{steps}"
+    );
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ use crate::{
     output::{
         Exit, Failure, Output, Record, Tone, Value,
         text::{escape, exact},
+        warning,
     },
 };
 
@@ -51,6 +52,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             for remark in &cluster.remarks {
                 output.note(remark);
             }
+
+            // A script may wait while it creates a new cluster at the same addresses, so this is no error.
+            if cluster.is_replaced() {
+                warning(&format!(
+                    "this is another cluster than at the start of the wait; no member of cluster {} responds",
+                    cluster.first_cluster()
+                ));
+            }
+
             match report(&cluster, output)? {
                 Exit::OK => match still_joining(&cluster) {
                     Some(reason) => Err(timed_out(Exit::ERROR, reason)),

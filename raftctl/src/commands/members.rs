@@ -733,7 +733,7 @@ fn incomplete(waited: Duration, progress: &str) -> Failure {
     let time = exact(waited);
     let message = format!("the change was accepted, but is not complete after {time}: {progress}");
     Failure::new(Exit::TIMEOUT, "incomplete", message).with_hint(hint![
-        "the cluster completes it; ",
+        "the cluster completes it while a majority of its members runs; ",
         command("members ls"),
         " shows the progress"
     ])
