@@ -81,7 +81,7 @@ pub struct Context {
     /// How many large append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
     pub(crate) timing: Arc<Timing>,
-    /// What this member knows about each other one, such as its address and what it has acknowledged.
+    /// What this member knows about each peer, such as its address and what it has acknowledged.
     pub peers: Peers,
     /// The idle connections to the other voters.
     pub(crate) standby: Standby,
