@@ -350,10 +350,13 @@ impl Link {
         version: Version,
     ) -> io::Result<()> {
         self.wait(Goal::Message).await?;
+        self.usage.account().take_turn(content.len()).await;
+
         if content.len() <= SMALL_MESSAGE {
             items.push(Reply::Bytes(content.clone()));
             return self.reply(Reply::Push(items), version).await;
         }
+
         let mut length = BytesMut::new();
         head(&mut length, b'$', content.len());
         items.push(Reply::Encoded(length.freeze()));

@@ -239,6 +239,17 @@ impl Account {
         }
     }
 
+    /// Waits for a turn to send `bytes` that need no reservation.
+    ///
+    /// One message can wake thousands of connections. No pool limits how many of them send at once, so heartbeats would
+    /// wait for all of them.
+    pub async fn take_turn(&self, bytes: usize) {
+        if bytes > SMALL {
+            self.0.budget.take_turn().await;
+            self.0.budget.spend(bytes);
+        }
+    }
+
     /// Parses or encodes `bytes`, on another thread if that could delay heartbeats.
     ///
     /// # Errors

@@ -80,7 +80,7 @@ const SCARCE_BYTES: u64 = 48 << 20;
 /// How many times a byte counts while memory is scarce.
 const SCARCE_WEIGHT: usize = 4;
 
-/// The bytes that requests read on the runtime before other tasks run.
+/// The bytes that requests read or send on the runtime before other tasks run.
 const TURN_BYTES: usize = 1 << 20;
 
 /// When a client should retry after an overload.
@@ -139,7 +139,7 @@ pub struct Budget {
     pub(super) lookups: Threads,
     /// Runs reads whose cost grows with the stored data.
     pub(super) scans: Threads,
-    /// The bytes that were read on the runtime in this turn.
+    /// The bytes that were read or sent on the runtime in this turn.
     turn: AtomicUsize,
     next_turn: Mutex<()>,
     exclusive: Mutex<()>,
@@ -255,7 +255,7 @@ impl Budget {
         }
     }
 
-    /// Counts bytes that were read on the runtime after [`Budget::take_turn`].
+    /// Counts bytes that are read or sent on the runtime after [`Budget::take_turn`].
     pub(super) fn spend(&self, bytes: usize) {
         if bytes > SMALL {
             self.turn.fetch_add(bytes, Relaxed);
