@@ -314,6 +314,13 @@ async fn a_recovery_gives_way_to_a_majority_that_the_survivor_has_never_known() 
 async fn two_survivors_make_one_cluster(access: Access) {
     let mut cluster = access.start(5, &[]).await;
     cluster.settled().await;
+
+    // n1 will restart without a leader, and must then know the token of the test. A kill can lose its commit index,
+    // unless it has synced a later entry.
+    let space = cluster.client().await.namespace("default");
+    space.put("order", "placed").await.expect("put");
+    cluster.synced(0).await;
+
     cluster.member(0).kill();
     let space = cluster.client().await.namespace("default");
     space.put("order", "paid").await.expect("put");
