@@ -1,4 +1,4 @@
-# Attaches the archive and the Debian package to the release of a tag such as v0.6.0. The release starts as a draft, so
+# Attaches the archive and the Debian package to the release of a tag such as v0.7.0. The release starts as a draft, so
 # that a maintainer writes its notes before anyone sees it.
 name: Release
 

@@ -26,7 +26,7 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
     - name: restore
-      image: registry.example/raftnode:0.6.0
+      image: registry.example/raftnode:0.7.0
       command: ["sleep", "infinity"]
       # The credentials for a schedule of backups, if you have one.
       envFrom:

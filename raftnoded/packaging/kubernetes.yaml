@@ -86,7 +86,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: raftnoded
-          image: registry.example/raftnode:0.6.0
+          image: registry.example/raftnode:0.7.0
           env:
             - name: POD
               valueFrom:
