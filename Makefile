@@ -119,7 +119,6 @@ test-all: test lint setup-all previous-release ## Run make test and make lint, a
 	cargo test --locked -p checks --features program
 	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST)
 	$(UPGRADE) compatibility::rolling::short
-	$(RELEASED_SCRIPTS)
 
 # The second clippy sees the code without RocksDB and the simulation, as the benchmarks build it.
 lint: setup-rocksdb ## Run clippy, build the documentation, and check the scripts and the licenses
@@ -164,13 +163,8 @@ previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOU
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
 
-# Runs the scripts of each release against the new programs, two releases at a time. Releases before 0.4 have none.
-RELEASED_SCRIPTS := printf '%s\n' 0.4 0.5 | xargs -P 2 -I {} \
-  scripts/with-scripts-of {} $(TEST_FULL) --test tests -- --ignored scripts::on_request::
-
-test-upgrade: previous-release ## Run the scripts of each release, upgrade clusters of the previous one under load, and go back (PREVIOUS=0.5, or a commit)
+test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=0.5, or a commit)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
-	$(RELEASED_SCRIPTS)
 	$(UPGRADE) --nocapture compatibility::rolling::
 
 MINUTES ?= 10

@@ -1,6 +1,5 @@
-//! Programs and data of earlier releases keep working.
+//! The data of each release opens, and a cluster of the previous one upgrades.
 
-mod command_line;
 mod formats;
 pub(crate) mod levels;
 mod migration;

@@ -7,3 +7,4 @@ mod examples;
 pub(crate) mod hostile;
 mod http;
 pub(crate) mod redis;
+mod transcript;

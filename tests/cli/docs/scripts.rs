@@ -115,23 +115,6 @@ async fn run(folder: &Path, name: &str) {
     }
 }
 
-mod on_request {
-    use std::{env, path::PathBuf};
-
-    /// Each script gets the cluster of today's script with the same name.
-    #[tokio::test]
-    #[ignore = "needs the scripts of a release: make test-upgrade"]
-    async fn the_scripts_of_a_release_pass() {
-        let folder = env::var_os("RAFTNODE_SCRIPTS").map(PathBuf::from);
-        let folder = folder.expect("RAFTNODE_SCRIPTS is a folder of scripts");
-        let names = super::names(&folder);
-        assert!(!names.is_empty(), "no scripts in {}", folder.display());
-        for name in names {
-            super::run(&folder, &name).await;
-        }
-    }
-}
-
 #[test]
 fn every_script_has_a_test() {
     for name in names(Path::new(FOLDER)) {

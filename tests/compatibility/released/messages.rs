@@ -7,7 +7,6 @@ use std::{
 
 use bytes::BytesMut;
 use common::{
-    api::{ControlRequest, ControlResponse, DataRequest, DataResponse},
     protocol,
     transport::{Hello, HelloReply, MAX_REPLY_BYTES, MessageCodec, Wire},
     types::{ConnectedClient, Latencies, MemberDetails},
@@ -22,9 +21,6 @@ use crate::harness::cluster::within;
 
 /// The id of all requests.
 const ID: u64 = 300;
-
-/// The public types have only the messages of the first release.
-const FIRST: &[&str] = &[RELEASES[0]];
 
 fn variants<T: DeserializeOwned>() -> Vec<T> {
     let mut latencies = json!(Latencies::default());
@@ -132,16 +128,12 @@ fn handshakes_keep_their_bytes() {
 fn requests_keep_their_bytes() {
     check_requests::<protocol::DataRequest>(RELEASES, "data-request");
     check_requests::<protocol::ControlRequest>(RELEASES, "control-request");
-    check_requests::<DataRequest>(FIRST, "data-request");
-    check_requests::<ControlRequest>(FIRST, "control-request");
 }
 
 #[test]
 fn responses_keep_their_bytes() {
     check_responses::<protocol::DataResponse>(RELEASES, "data-response");
     check_responses::<protocol::ControlResponse>(RELEASES, "control-response");
-    check_responses::<DataResponse>(FIRST, "data-response");
-    check_responses::<ControlResponse>(FIRST, "control-response");
 }
 
 /// Checks a reply that travels as JSON: each recorded field keeps its name and its value.

@@ -4,13 +4,13 @@ use std::{env, fs, path::Path, process::Command};
 
 use common::{Client, ClientConfig, transport::Credentials, types::Grant};
 use flate2::{Compression, write::GzEncoder};
-use fuzzing::released::{self, record, record_additions};
+use fuzzing::released::{self, record};
 use serde_json::json;
 
 use super::{
     collections,
     content::{self, PARTS},
-    etcd, history, level2, level3, level4, log, metrics, openapi, redis,
+    history, level2, level3, level4, log,
     setup::{Setup, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Member, finish, wait_for};
@@ -178,40 +178,4 @@ async fn base_and_log() {
     let states = log::fill(&mut cluster, &folder).await;
     record(log::STORAGE, || archive(cluster.directory(), [&*folder]));
     record(log::STATES, || format!("{:#}\n", json!(states)));
-}
-
-#[tokio::test]
-#[ignore = "records the fixtures of a release"]
-async fn routes_and_metrics() {
-    let mut cluster = Cluster::prepare(3, &[]);
-    start(&mut cluster);
-    let series = metrics::served(&cluster).await;
-    record_additions(metrics::FIXTURE, || series);
-    let document = openapi::served(&cluster).await;
-    record(openapi::FIXTURE, || format!("{document:#}\n"));
-}
-
-#[tokio::test]
-#[ignore = "records the fixtures of a release"]
-async fn redis_replies() {
-    let file = released::path(&release(), redis::FIXTURE);
-    let script = fs::read_to_string(&file).expect("the requests are written first");
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.member(0).set_program(program("raftnoded"));
-    let cluster = cluster.started().await;
-    fs::write(file, redis::with_replies(cluster.address(0), &script)).expect("fixture");
-}
-
-#[tokio::test]
-#[ignore = "records the fixtures of a release"]
-async fn etcd_replies() {
-    for name in etcd::FIXTURES {
-        let file = released::path(&release(), name);
-        // A release without new calls needs no script.
-        if let Ok(script) = fs::read_to_string(&file) {
-            let script = etcd::with_replies(Path::new(program("raftnoded")), &script).await;
-            fs::write(file, script).expect("fixture");
-        }
-    }
-    etcd::assert_all_calls();
 }

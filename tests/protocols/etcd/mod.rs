@@ -4,6 +4,7 @@
 //! calls        keys, errors, malformed requests and JSON
 //! health       alarms and probes
 //! locks        the services for locks and elections
+//! replies      the reply to each call, in gRPC and in JSON
 //! tenants      tokens, grants and quotas
 //! watches      events, progress and compaction
 //!
@@ -18,6 +19,7 @@ mod kubernetes;
 mod locks;
 mod patroni;
 mod programs;
+mod replies;
 mod tenants;
 mod watches;
 

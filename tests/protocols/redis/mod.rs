@@ -6,6 +6,7 @@
 //! collections  expiry and large hashes
 //! jobs         job queues survive killed leaders and a full cluster
 //! messages     subscribers on all members, and keyspace notifications
+//! replies      the reply to each command, in RESP2 and in RESP3
 //! scripts      Lua in a cluster
 //! semantics    commands mean what they mean in Redis
 //! sentinel     clients survive killed members
@@ -18,6 +19,7 @@ mod caches;
 mod collections;
 mod jobs;
 mod messages;
+mod replies;
 mod scripts;
 mod semantics;
 mod sentinel;
