@@ -186,6 +186,9 @@ impl Feature {
     }
 }
 
+/// The lowest feature level at which a cluster serves data. A cluster below it rises to it by itself.
+pub const BASE_LEVEL: FeatureLevel = 5;
+
 /// The first protocol version and the first feature level that have all features of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Since {
@@ -194,6 +197,12 @@ pub struct Since {
 }
 
 impl Since {
+    /// What every member and every serving cluster has: all of release 0.6.
+    pub const BASE: Self = Self {
+        protocol: 13,
+        level: BASE_LEVEL,
+    };
+
     /// Returns the first version and level that have both `self` and `other`.
     #[must_use]
     pub fn and(self, other: impl Into<Self>) -> Self {
