@@ -210,10 +210,9 @@ async fn a_member_gives_up_a_base_if_its_storage_hangs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "test-all: needs Python"]
-async fn a_locked_bucket_gets_the_log_although_a_request_is_lost() {
+async fn a_bucket_gets_the_log_although_a_request_is_lost() {
     let server = Server::start().await;
     let wire = Wire::to(server.port).await;
-    wire.set(Fault::DemandChecksum);
     let cluster = start(1, &[], &s3_environment(wire.port())).await;
     let url = format!("s3://{BUCKET}/a");
     keep_log(&cluster, &url, &["--keep-log", "1h"]).await;

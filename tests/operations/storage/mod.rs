@@ -38,11 +38,18 @@ struct Server {
 }
 
 impl Server {
+    /// Starts a server with the rules of a bucket of Amazon S3 that has Object Lock.
     async fn start() -> Self {
+        Self::with_checksums("required").await
+    }
+
+    /// Starts a server on which the checksums of uploads are `required` or `refused`.
+    async fn with_checksums(rule: &str) -> Self {
         let port = free_port();
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("operations/storage/server.py");
         let process = Command::new("python3")
-            .args(["-m", "moto.server", "--host", "127.0.0.1", "--port"])
-            .arg(port.to_string())
+            .arg(program)
+            .args([&port.to_string(), rule])
             .env("PYTHONPATH", packages::python("operations/storage"))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -256,6 +263,28 @@ async fn the_bucket_encrypts_with_the_key_of_the_environment() {
     assert!(headers.contains("aws-kms-key-id: the-key"), "{headers}");
     let restored = restore(&url, &s3_environment(port)).await;
     assert_equal(&cluster, 0, &restored).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: needs Python"]
+async fn only_the_right_secret_and_checksum_reach_a_bucket() {
+    let server = Server::with_checksums("refused").await;
+    let url = format!("s3://{BUCKET}");
+    let without_checksums = ("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required");
+    let wrong_secret = ("AWS_SECRET_ACCESS_KEY", "wrong");
+
+    for (further, code) in [
+        (&[][..], 1),
+        (&[without_checksums, wrong_secret], 1),
+        (&[without_checksums], 0),
+    ] {
+        let mut variables = s3_environment(server.port);
+        variables.extend(further.iter().map(|&(name, value)| (name, value.into())));
+        let cluster = start(1, &[], &variables).await;
+        let set = ["backup", "schedule", "set", "a", &url, "--every", "1d"];
+        let run = cluster.raftctl(0).run(&set);
+        assert_eq!(run.code, code, "{further:?}: {run:?}");
+    }
 }
 
 /// The XML API of Google is that of S3, with another authentication.

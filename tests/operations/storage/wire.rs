@@ -25,8 +25,6 @@ pub(super) enum Fault {
     Deny(&'static [u8]),
     /// The next request with this text never arrives, and its connection stays open.
     Lose(&'static [u8]),
-    /// Uploads without a checksum are forbidden, as with Object Lock.
-    DemandChecksum,
 }
 
 /// A proxy in front of a server.
@@ -117,10 +115,7 @@ async fn connect(mut client: TcpStream, mut server: TcpStream, faults: Arc<watch
             while client.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {}
             return;
         }
-        let lacks_checksum = bytes.starts_with(b"PUT ") && !has(b"content-md5: ");
-        if matches!(fault, Fault::Deny(text) if has(text))
-            || (fault == Fault::DemandChecksum && lacks_checksum)
-        {
+        if matches!(fault, Fault::Deny(text) if has(text)) {
             let reply = b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
             let _ = client.write_all(reply).await;
             return;

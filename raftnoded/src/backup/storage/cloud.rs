@@ -14,14 +14,19 @@ use url::Url;
 
 use super::{StorageError, transport::Connector};
 
+/// The setting that adds a checksum to each upload to S3.
+const CHECKSUM: &str = "checksum_algorithm";
+
 /// The settings that apply unless a variable has another value.
-const DEFAULTS: [(&str, &str); 3] = [
+const DEFAULTS: [(&str, &str); 4] = [
     // A part may take long.
     ("timeout", "2 minutes"),
     // Only the environment names an endpoint, so HTTP is what the operator wants.
     ("allow_http", "true"),
     // Some services for S3 can only delete one object per request.
     ("disable_bulk_delete", "true"),
+    // A bucket of S3 with Object Lock demands a checksum.
+    (CHECKSUM, "sha256"),
 ];
 
 /// How long a download may be silent, unless a variable sets a timeout.
@@ -41,12 +46,18 @@ pub(super) fn open(
         ..RetryConfig::default()
     };
 
+    // Some services for S3 know no checksums. The tools of AWS have the same variable for them.
+    let checksums = variable(environment, "AWS_REQUEST_CHECKSUM_CALCULATION");
+    let wants_checksums = !checksums.eq_ignore_ascii_case("when_required");
+
     // The three builders have the same methods but no common trait, so a macro configures them.
     macro_rules! store {
         ($builder:ident, $with_container:ident, $prefixes:expr) => {{
             let mut builder = $builder::new();
             for (key, value) in DEFAULTS {
-                if let Ok(key) = key.parse() {
+                if (key != CHECKSUM || wants_checksums)
+                    && let Ok(key) = key.parse()
+                {
                     builder = builder.with_config(key, value);
                 }
             }
@@ -71,10 +82,7 @@ pub(super) fn open(
             }
 
             let builder = builder.$with_container(container).with_retry(retry);
-            let connector = Connector {
-                stall_timeout,
-                adds_checksum: scheme == "s3",
-            };
+            let connector = Connector { stall_timeout };
             Arc::new(builder.with_http_connector(connector).build()?)
         }};
     }
@@ -97,13 +105,16 @@ pub(super) fn open(
     })
 }
 
+/// Returns the value of a variable, which is empty if it is not set.
+fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> &'a str {
+    let found = environment.iter().find(|(name, _)| name == wanted);
+    found.map_or("", |(_, value)| value.trim())
+}
+
 /// Rejects a key that `object_store` would ignore. The backups would lack the encryption that the operator wants.
 fn check_encryption(environment: &[(String, String)]) -> Result<(), StorageError> {
     const KIND: &str = "AWS_SERVER_SIDE_ENCRYPTION";
-    let value = |wanted: &str| {
-        let found = environment.iter().find(|(name, _)| name == wanted);
-        found.map_or("", |(_, value)| value.trim())
-    };
+    let value = |name| variable(environment, name);
     for (key, kind) in [
         ("AWS_SSE_KMS_KEY_ID", "aws:kms"),
         ("AWS_SSE_CUSTOMER_KEY_BASE64", "sse-c"),

@@ -1,16 +1,13 @@
-//! The HTTP client of cloud storage. It makes up for three limits of `object_store`:
+//! The HTTP client of cloud storage. It makes up for two limits of `object_store`:
 //!
 //! - Its time for retries starts with the first attempt, so a request that times out may get no other.
 //! - It rejects a whole page of a listing if one name is not a valid path, such as `a//b`.
-//! - It cannot send `Content-MD5`. A bucket with Object Lock demands a checksum, and all services for S3 know that one.
+//!
+//! A request is already signed when it gets here, so nothing may change it.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base64::{Engine, prelude::BASE64_STANDARD};
-use http_body_util::BodyExt;
-use hyper::{Method, header::HeaderValue};
-use md5::{Digest, Md5};
 use object_store::{
     ClientOptions,
     client::{
@@ -39,8 +36,6 @@ const TAGS: [[&str; 4]; 4] = [
 pub(super) struct Connector {
     /// How long a download may be silent.
     pub(super) stall_timeout: Option<Duration>,
-    /// Whether uploads get a checksum. Azure would have to sign that header.
-    pub(super) adds_checksum: bool,
 }
 
 impl HttpConnector for Connector {
@@ -52,11 +47,7 @@ impl HttpConnector for Connector {
             Some(timeout) => connector.connect(&options.clone().with_read_timeout(timeout))?,
             None => writes.clone(),
         };
-        Ok(HttpClient::new(Transport {
-            reads,
-            writes,
-            adds_checksum: self.adds_checksum,
-        }))
+        Ok(HttpClient::new(Transport { reads, writes }))
     }
 }
 
@@ -64,16 +55,11 @@ impl HttpConnector for Connector {
 struct Transport {
     reads: HttpClient,
     writes: HttpClient,
-    adds_checksum: bool,
 }
 
 #[async_trait]
 impl HttpService for Transport {
-    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if self.adds_checksum && request.method() == Method::PUT {
-            add_checksum(&mut request).await?;
-        }
-
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let may_repeat = request.method().is_idempotent();
         match self.attempt(request.clone()).await {
             Err(error) if may_repeat && error.kind() == HttpErrorKind::Timeout => {
@@ -104,30 +90,6 @@ impl Transport {
         };
         Ok(HttpResponse::from_parts(head, body.into()))
     }
-}
-
-/// Adds `Content-MD5`, unless the environment has chosen another checksum.
-async fn add_checksum(request: &mut HttpRequest) -> Result<(), HttpError> {
-    let mut names = request.headers().keys();
-    if names.any(|name| name.as_str().starts_with("x-amz-checksum-")) {
-        return Ok(());
-    }
-
-    // The clone shares the bytes of the body.
-    let mut body = request.body().clone();
-    let mut digest = Md5::new();
-    while let Some(frame) = body.frame().await {
-        if let Some(bytes) = frame?.data_ref() {
-            digest.update(bytes);
-        }
-        // A whole part would keep the thread from requests for many milliseconds.
-        tokio::task::yield_now().await;
-    }
-
-    let checksum = HeaderValue::try_from(BASE64_STANDARD.encode(digest.finalize()));
-    let checksum = checksum.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
-    request.headers_mut().insert("content-md5", checksum);
-    Ok(())
 }
 
 /// Removes all other objects and folders from a page of a listing.
