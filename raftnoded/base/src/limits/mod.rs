@@ -271,8 +271,8 @@ const _: () = assert!(MAX_SUBSCRIPTION_BYTES < OVERDRAFT);
 // Scripts
 
 /// The stack of the thread that runs scripts. The deepest script that the other limits allow takes less than half of
-/// it, even without optimization.
-pub const SCRIPT_STACK: usize = 8 * MIB;
+/// it, even without optimization. Only the pages that a script touches take memory.
+pub const SCRIPT_STACK: usize = 16 * MIB;
 
 /// The limits of one script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

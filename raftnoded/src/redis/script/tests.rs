@@ -1,4 +1,4 @@
-use std::thread;
+use std::{hint::black_box, mem::MaybeUninit, thread};
 
 use bytes::Bytes;
 use mlua::Lua;
@@ -12,16 +12,29 @@ use super::{
 };
 use crate::redis::reply::{Reply, Version};
 
-fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> T {
+/// Runs `work` with as much stack as the daemon gives to scripts.
+fn with_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
-        let thread = thread::Builder::new().stack_size(bytes);
+        let thread = thread::Builder::new().stack_size(SCRIPT_STACK);
         thread.spawn_scoped(scope, work).unwrap().join().unwrap()
+    })
+}
+
+/// Runs `work` with half of that stack. A smaller thread would prove nothing: the C library may give it the larger stack
+/// of a thread that has ended.
+fn with_half_of_the_stack<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    with_stack(|| {
+        let mut other_half = MaybeUninit::<[u8; SCRIPT_STACK / 2]>::uninit();
+        black_box(&mut other_half);
+        let result = work();
+        black_box(&mut other_half);
+        result
     })
 }
 
 /// Runs a script whose commands return their arguments.
 pub(super) fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
-    with_stack(SCRIPT_STACK, || run_on_this_thread(sandbox, text))
+    with_stack(|| run_on_this_thread(sandbox, text))
 }
 
 fn run_on_this_thread(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
@@ -178,11 +191,11 @@ fn each_string_of_a_reply_checks_the_limits() {
 #[test]
 fn a_recursion_with_large_frames_ends_before_the_stack() {
     fn descend(lua: &Lua) -> mlua::Result<()> {
-        let frame = std::hint::black_box([0_u8; 16 << 10]);
+        let frame = black_box([0_u8; 16 << 10]);
         limits::spend(lua, 1)?;
-        descend(lua).inspect(|()| _ = std::hint::black_box(&frame))
+        descend(lua).inspect(|()| _ = black_box(&frame))
     }
-    let error = with_stack(SCRIPT_STACK, || {
+    let error = with_stack(|| {
         let lua = Lua::new();
         limits::reset(&lua);
         descend(&lua).unwrap_err().to_string()
@@ -211,9 +224,8 @@ fn the_deepest_scripts_take_half_of_the_stack() {
             end
             descend(190)"
         );
-        let result = with_stack(SCRIPT_STACK / 2, || {
-            run_on_this_thread(&mut Sandbox::new().unwrap(), &text)
-        });
+        let result =
+            with_half_of_the_stack(|| run_on_this_thread(&mut Sandbox::new().unwrap(), &text));
         assert!(
             format!("{result:?}").contains(message),
             "{call}: {result:?}"
@@ -255,9 +267,8 @@ fn pcall_returns_many_values() {
 fn a_reply_nests_maps_and_sets_as_deeply_as_arrays() {
     for wrapped in ["{t}", "{map = {a = t}}", "{set = {[t] = true}}"] {
         let text = format!("local t = 1 for i = 1, 300 do t = {wrapped} end return t");
-        let result = with_stack(SCRIPT_STACK / 2, || {
-            run_on_this_thread(&mut Sandbox::new().unwrap(), &text)
-        });
+        let result =
+            with_half_of_the_stack(|| run_on_this_thread(&mut Sandbox::new().unwrap(), &text));
         assert!(
             result.unwrap().contains("reached lua stack limit"),
             "{wrapped}"
