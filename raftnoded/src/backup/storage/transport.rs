@@ -16,21 +16,20 @@ use object_store::{
     },
     path::Path,
 };
+use quick_xml::{Reader, Writer, events::Event};
+use serde::Deserialize;
 
 use crate::backup::{is_cluster, log::LogFile, parse_file_name};
 
-/// How the listings of S3 and Google, and those of Azure, mark an object or a folder, and its name.
-const TAGS: [[&str; 4]; 4] = [
-    ["<Contents>", "</Contents>", "<Key>", "</Key>"],
-    ["<Blob>", "</Blob>", "<Name>", "</Name>"],
-    [
-        "<CommonPrefixes>",
-        "</CommonPrefixes>",
-        "<Prefix>",
-        "</Prefix>",
-    ],
-    ["<BlobPrefix>", "</BlobPrefix>", "<Name>", "</Name>"],
-];
+/// The elements of a listing that stand for an object or a folder: two of S3 and Google, and two of Azure.
+const ITEMS: [&[u8]; 4] = [b"Contents", b"CommonPrefixes", b"Blob", b"BlobPrefix"];
+
+/// An object or a folder in a listing.
+#[derive(Deserialize)]
+struct Item {
+    #[serde(alias = "Key", alias = "Prefix", alias = "Name")]
+    path: String,
+}
 
 #[derive(Debug)]
 pub(super) struct Connector {
@@ -84,8 +83,10 @@ impl Transport {
             // `object_store` repeats a request after this kind.
             _ => HttpError::new(HttpErrorKind::Interrupted, error),
         })?;
-        let body = match is_listing {
-            true => only_backups(&String::from_utf8_lossy(&body)).into(),
+        let body = match is_listing && head.status.is_success() {
+            true => only_backups(&String::from_utf8_lossy(&body))
+                .map_err(|error| HttpError::new(HttpErrorKind::Decode, error))?
+                .into(),
             false => body,
         };
         Ok(HttpResponse::from_parts(head, body.into()))
@@ -93,40 +94,27 @@ impl Transport {
 }
 
 /// Removes all other objects and folders from a page of a listing.
-fn only_backups(page: &str) -> String {
-    let pass = |page: String, tags| filter(&page, tags);
-    TAGS.into_iter().fold(page.to_owned(), pass)
-}
-
-/// Removes the items with these tags, unless they belong to a backup. XML escapes `<`, so no name contains a tag.
-fn filter(page: &str, [open, close, before, after]: [&str; 4]) -> String {
-    let (mut kept, mut rest) = (String::new(), page);
-    while let Some((text, from_object)) = rest.split_once(open)
-        && let Some((object, next)) = from_object.split_once(close)
-    {
-        kept.push_str(text);
-        let name = object.split_once(before);
-        let name = name.and_then(|(_, name)| name.split_once(after));
-        if name.is_some_and(|(name, _)| is_backup(name)) {
-            kept.extend([open, object, close]);
+fn only_backups(page: &str) -> quick_xml::Result<Vec<u8>> {
+    let (mut reader, mut kept) = (Reader::from_str(page), Writer::new(Vec::new()));
+    loop {
+        match reader.read_event()? {
+            Event::Eof => return Ok(kept.into_inner()),
+            Event::Start(tag) if ITEMS.contains(&tag.name().as_ref()) => {
+                let content = reader.read_text(tag.name())?.decode()?;
+                let name = String::from_utf8_lossy(tag.name().into_inner());
+                let text = format!("<{name}>{content}</{name}>");
+                let item = quick_xml::de::from_str::<Item>(&text);
+                if item.is_ok_and(|item| is_backup(&item.path)) {
+                    kept.get_mut().extend(text.as_bytes());
+                }
+            }
+            event => kept.write_event(event)?,
         }
-        rest = next;
     }
-    kept + rest
 }
 
-/// Returns whether the XML text of a name is a valid path of a backup, a log file, or the folder of a cluster.
+/// Returns whether a name is a valid path of a backup, a log file, or the folder of a cluster.
 fn is_backup(path: &str) -> bool {
-    let is_printable = |reference: &str| {
-        let (number, _) = reference.split_once(';')?;
-        let number = match number.strip_prefix('x') {
-            Some(digits) => u32::from_str_radix(digits, 16),
-            None => number.parse(),
-        };
-        char::from_u32(number.ok()?).filter(|it| !it.is_control())
-    };
-    let mut references = path.split("&#").skip(1);
-
     let folder = path.strip_suffix('/');
     let path = folder.unwrap_or(path);
     let name = path.rsplit('/').next().unwrap_or_default();
@@ -135,9 +123,7 @@ fn is_backup(path: &str) -> bool {
         None => parse_file_name(name, 0).is_some() || LogFile::parse(name, 0).is_some(),
     };
 
-    has_our_name
-        && references.all(|reference| is_printable(reference).is_some())
-        && Path::parse(path).is_ok_and(|parsed| parsed.as_ref() == path)
+    has_our_name && Path::parse(path).is_ok_and(|parsed| parsed.as_ref() == path)
 }
 
 #[cfg(test)]
@@ -151,14 +137,25 @@ mod tests {
         let folders = ["/", "a//", "a/../", "a\n/", "a&#x1;/", "a&#10;/"];
         let mut others = folders.map(|folder| format!("{folder}{name}")).to_vec();
         others.extend([format!("a/{name}/"), "a//monday.sql".to_owned()]);
-        for [open, close, before, after] in TAGS {
+        for (item, field) in [
+            ("Contents", "Key"),
+            ("CommonPrefixes", "Prefix"),
+            ("Blob", "Name"),
+            ("BlobPrefix", "Name"),
+        ] {
             let page = |names: &[String]| {
-                let object = |name| format!("{open}{before}{name}{after}<Size>1</Size>{close}");
+                let object =
+                    |name| format!("<{item}><{field}>{name}</{field}><Size>1</Size></{item}>");
                 let objects: String = names.iter().map(object).collect();
                 format!("<Page>{objects}<Next>token</Next></Page>")
             };
             let all = [&others[..], &backups, &others].concat();
-            assert_eq!(only_backups(&page(&all)), page(&backups));
+
+            // Azure begins with a byte order mark.
+            for start in ["", "\u{feff}"] {
+                let kept = only_backups(&format!("{start}{}", page(&all))).unwrap();
+                assert_eq!(String::from_utf8(kept).unwrap(), page(&backups));
+            }
         }
     }
 }
