@@ -61,8 +61,6 @@ impl Expiry {
 #[derive(Clone, Default)]
 pub(crate) struct Calendar {
     pub(crate) date: Date,
-    /// Whether the cluster has [`Feature::Dates`](common::protocol::Feature::Dates). If not, a date becomes a TTL.
-    pub(crate) stores_dates: bool,
 }
 
 impl Calendar {
@@ -77,9 +75,9 @@ impl Calendar {
         let (mut ttl, mut date) = (Duration::from_millis(millis), None);
         if let Unit::UnixSeconds | Unit::UnixMilliseconds = unit {
             // The leader decides if this member cannot tell whether the date has passed.
-            let least = u64::from(self.stores_dates && !self.date.is_known());
+            let least = u64::from(!self.date.is_known());
             ttl = Duration::from_millis(millis.saturating_sub(self.date.millis()).max(least));
-            date = (self.stores_dates && !ttl.is_zero() && ttl < MAX_TTL).then_some(millis);
+            date = (!ttl.is_zero() && ttl < MAX_TTL).then_some(millis);
         } else if ttl > MAX_TTL && i64::try_from(millis.saturating_add(self.date.millis())).is_err()
         {
             // Redis stores the date, which must fit.

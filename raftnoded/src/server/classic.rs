@@ -198,15 +198,12 @@ async fn put<'a>(message: &Message<'a>, client: &Client) -> Result<Data<'a>, Str
     let value = required(message.value, "value")?;
     let put = Put::new(message.namespace(), message.key()?.1, to_bytes(value)?);
     let typed = TypedPut {
-        put: put.clone(),
+        put,
         value_type: Some(type_of(value)),
     };
-    let stored = match client.put_typed(typed).await {
-        // Until an upgrade is finished, values have no type. Earlier releases refuse null.
-        Err(Error::UpgradeRequired { .. }) if value.get() != "null" => client.write(put).await,
-        stored => stored,
-    };
-    stored
+    client
+        .put_typed(typed)
+        .await
         .map(|_| Data::Done(true))
         .map_err(|error| error.to_string())
 }

@@ -5,11 +5,10 @@ use common::{
     Rejection,
     protocol::{
         self, BitChange, BitField, BitLookup, BitOperator, BitSpan, Lookup, MAX_BITS, Mutation,
-        Overflow, StepResult,
+        Overflow,
     },
     types::CollectionKind::Bitmap,
 };
-use raftnoded_state::state_machine::look_up_bits;
 
 use super::{
     Answer, On, OpenRun, Plan, Reply, Request, found, integer, mismatch, option, syntax_error,
@@ -107,7 +106,7 @@ fn span(arguments: &[Bytes]) -> Plan<BitSpan> {
 }
 
 /// Makes a reply from an answer.
-pub(crate) type BitReply = fn(protocol::Answer) -> Reply;
+type BitReply = fn(protocol::Answer) -> Reply;
 
 fn all(answer: protocol::Answer) -> Reply {
     match answer {
@@ -130,7 +129,7 @@ fn only_field(answer: protocol::Answer) -> Reply {
 }
 
 /// Parses SETBIT, BITFIELD or BITOP. Returns the key that it changes, the change, and how it replies.
-pub(crate) fn parse_bit_write(request: &Request) -> Plan<(&Bytes, Mutation, BitReply)> {
+fn parse_write(request: &Request) -> Plan<(&Bytes, Mutation, BitReply)> {
     // Parse `SETBIT key offset value`.
     if request[0].eq_ignore_ascii_case(b"setbit") {
         let mut field = bit(&request[2])?;
@@ -171,7 +170,7 @@ pub(crate) fn parse_bit_write(request: &Request) -> Plan<(&Bytes, Mutation, BitR
 }
 
 pub(super) fn write(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    match parse_bit_write(&request)? {
+    match parse_write(&request)? {
         (key, Mutation::SetBits(fields), reply) if fields.iter().all(|it| it.change.is_none()) => {
             read(key, run, BitLookup::Fields(fields), reply)
         }
@@ -186,13 +185,9 @@ pub(super) fn write(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 fn read(key: &Bytes, run: &mut OpenRun, lookup: BitLookup, reply: BitReply) -> Plan<Answer> {
-    run.push(On(Bitmap, run.namespace, key).lookup(Lookup::Bits(lookup.clone())));
-    Ok(Box::new(move |results| match results.0.front() {
-        // The step was downgraded.
-        Some(StepResult::Entry(_)) => look_up_bits(results.value()?.as_deref(), &lookup)
-            .map(reply)
-            .map_err(|_| mismatch()),
-        Some(StepResult::Rejected(Rejection::ReplyTooLarge { .. })) => Err(Reply::too_long()),
+    run.push(On(Bitmap, run.namespace, key).lookup(Lookup::Bits(lookup)));
+    Ok(Box::new(move |results| match results.rejection() {
+        Some(Rejection::ReplyTooLarge { .. }) => Err(Reply::too_long()),
         _ => found(results).map(reply),
     }))
 }

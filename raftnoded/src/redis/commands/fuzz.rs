@@ -76,14 +76,10 @@ fn redis() {
                 Err(malformed) => return Err(format!("{malformed:?}")),
             };
             let last = request.last().cloned().unwrap_or_default();
-            let calendar = || Calendar {
-                stores_dates: true,
-                ..Default::default()
-            };
             let drafted = find(&request).map(|(name, handler)| {
                 (
                     name,
-                    handler.draft(request, "default", Version::Two, None, calendar, |_| true),
+                    handler.draft(request, "default", Version::Two, None, Calendar::default),
                 )
             });
             let Ok((name, Drafted::Steps(draft))) = drafted else {

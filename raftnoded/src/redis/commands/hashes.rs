@@ -33,18 +33,9 @@ fn look(
 ) -> Plan<Answer> {
     run.push(On(CollectionKind::Hash, run.namespace, key).lookup(lookup.clone()));
     Ok(Box::new(move |results| {
-        let Some(StepResult::Entry(entry)) = results.0.front() else {
+        let Some(StepResult::Entry(_)) = results.0.front() else {
             return found(results).map(reply);
         };
-        if entry
-            .as_ref()
-            .and_then(|it| it.collection())
-            .is_some_and(|it| it.kind == CollectionKind::Hash)
-        {
-            return Err(Reply::Error(
-                "LOADING this member has not caught up; try again".to_owned(),
-            ));
-        }
         let fields = results
             .value()?
             .map_or_else(|| Some(Fields::default()), |it| Fields::parse(&it));

@@ -15,7 +15,7 @@ use common::{
 
 use super::{
     Answer, MAX_OPTION_BYTES, OpenRun, Plan, Reply, Request, Results, distinct, get_all, inspect,
-    integer, option, visit,
+    integer, mismatch, option, visit,
 };
 use crate::redis::expiry::{Calendar, Unit};
 
@@ -67,10 +67,8 @@ pub(crate) fn read_typed(namespace: &str, key: &Bytes) -> [Step; 2] {
 
 /// Takes the results of [`read_typed`].
 pub(crate) fn typed(results: &mut Results) -> Plan<Option<(Entry, Option<ValueType>)>> {
-    let value_type = match results.next()? {
-        StepResult::Type(value_type) => value_type,
-        // The step was downgraded.
-        _ => None,
+    let StepResult::Type(value_type) = results.next()? else {
+        return Err(mismatch());
     };
     Ok(results.entry()?.map(|entry| (entry, value_type)))
 }
@@ -231,10 +229,9 @@ fn end(
     calendar: &Calendar,
     number: fn(End) -> u128,
 ) -> Plan<Answer> {
-    let Calendar { date, stores_dates } = calendar.clone();
+    let date = calendar.date.clone();
     run.push(inspect(run.namespace, &request[1]));
-    run.steps
-        .extend(stores_dates.then(|| Step::GetDate(Get::new(run.namespace, request[1].clone()))));
+    run.push(Step::GetDate(Get::new(run.namespace, request[1].clone())));
     Ok(Box::new(move |results| {
         let ttl = match results.entry()?.map(|entry| entry.ttl) {
             None => return Ok(Reply::Integer(-2)),
@@ -242,8 +239,8 @@ fn end(
             Some(Some(ttl)) => ttl,
         };
         let now = date.now();
-        let end = match stores_dates.then(|| results.next()) {
-            Some(Ok(StepResult::Date(Some(stored)))) => {
+        let end = match results.next() {
+            Ok(StepResult::Date(Some(stored))) => {
                 let date = Duration::from_millis(stored);
                 // A member's copy of the clock is late by one commit, which would make the TTL end after the date.
                 let ttl = ttl.min(date.saturating_sub(now));

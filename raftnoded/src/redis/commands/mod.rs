@@ -28,10 +28,7 @@ mod table;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use common::{
-    protocol::{Feature, Step},
-    types::Get,
-};
+use common::{protocol::Step, types::Get};
 use raftnoded_base::limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES};
 use raftnoded_state::hub::Hub;
 
@@ -40,13 +37,12 @@ use super::{
     reply::{Reply, Version},
     request::Request,
 };
-pub(crate) use bits::parse_bit_write;
 pub(crate) use collections::{Awaited, On, elements, found, millis_to_wait};
 pub(crate) use keys::{read_typed, type_of, typed};
 pub(crate) use pattern::Pattern;
 pub(crate) use scan::{Scan, add_bookmark, cursor_of, find_bookmark};
 use steps::Add;
-pub(crate) use steps::{Call, Draft, Limits, Results, Steps, downgrade, results_size};
+pub(crate) use steps::{Call, Draft, Limits, Results, Steps, results_size};
 pub(crate) use strings::msetnx;
 pub(crate) use table::{COMMANDS, Row, describe};
 
@@ -107,8 +103,6 @@ pub(crate) enum Handler {
     Message,
     /// Runs on the leader: a script, or a [procedure](super::script::procedures).
     Script,
-    /// Changes bits: with a step, or with a procedure if the cluster has no bitmaps yet.
-    Bits,
     /// Adds a step for each key and value. Either all are stored or none.
     StoresPairs(AddSteps),
     /// Needs only the state of the connection.
@@ -180,7 +174,6 @@ impl Handler {
         version: Version,
         hub: Option<&Hub>,
         calendar: impl FnOnce() -> Calendar,
-        has: impl Fn(Feature) -> bool,
     ) -> Drafted {
         let (add, kind) = match self {
             Self::Steps(add) => (Add::Steps(add), Kind::Plain),
@@ -192,8 +185,7 @@ impl Handler {
                 let receivers = messages::receivers(hub, namespace, &request);
                 (Add::Message(receivers), Kind::Plain)
             }
-            Self::Bits if has(Feature::Bitmaps) => (Add::Steps(bits::write), Kind::Plain),
-            Self::Script | Self::Bits => (Add::Script(version), Kind::Plain),
+            Self::Script => (Add::Script(version), Kind::Plain),
             Self::Session(command) => return Drafted::Session(command, request),
             Self::Unbatched(command) => return Drafted::Unbatched(command, request),
         };
@@ -212,7 +204,6 @@ pub(crate) enum Scripted {
 pub(crate) fn plan_scripted(
     hub: Option<&Hub>,
     calendar: impl FnOnce() -> Calendar,
-    has: impl Fn(Feature) -> bool,
     namespace: &str,
     request: Request,
 ) -> Plan<Scripted> {
@@ -227,13 +218,11 @@ pub(crate) fn plan_scripted(
         }
         error => error,
     })?;
-    if matches!(handler, Handler::Script)
-        || (matches!(handler, Handler::Bits) && !has(Feature::Bitmaps))
-    {
+    if matches!(handler, Handler::Script) {
         return Ok(Scripted::Other(request));
     }
     Ok(
-        match handler.draft(request, namespace, Version::Two, hub, calendar, has) {
+        match handler.draft(request, namespace, Version::Two, hub, calendar) {
             Drafted::Steps(draft) => Scripted::Steps(draft),
             Drafted::Session(_, request) | Drafted::Unbatched(_, request) => {
                 Scripted::Other(request)

@@ -3,14 +3,13 @@
 use std::{
     collections::VecDeque,
     ops::{Index, Range},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Fault, Feature, GroupLookup, Lookup, Payload, Script, Span, Step, StepResult},
-    types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
+    protocol::{Fault, Payload, Script, Step, StepResult},
+    types::{CollectionKind, Entry, Get, Put, PutReply},
 };
 use raftnoded_base::limits::Scale;
 
@@ -85,11 +84,6 @@ impl Steps {
         self.sums.truncate(len);
     }
 
-    /// Applies [`downgrade`] to the steps from a position on.
-    pub(crate) fn downgrade(&mut self, from: usize, has: impl Fn(Feature) -> bool) {
-        downgrade(&mut self.steps[from..], has);
-    }
-
     pub(crate) fn into_vec(self) -> Vec<Step> {
         self.steps
     }
@@ -142,52 +136,6 @@ impl Steps {
                 "--max-value-bytes",
             )),
             false => Ok(()),
-        }
-    }
-}
-
-/// Replaces the steps that a cluster lacks by older ones, as far as there are any.
-pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
-    // A cluster with bitmaps has all the features below, because they are older.
-    if has(Feature::Bitmaps) {
-        return;
-    }
-
-    // The arms go from the newest feature to the oldest. Each `_ if` arm skips the replacements that the cluster does
-    // not need.
-    let (has_types, has_collections) = (has(Feature::ValueTypes), has(Feature::Collections));
-    for step in steps {
-        match step {
-            Step::Lookup(it) if it.kind == CollectionKind::Bitmap => {
-                *step = Step::Get(Get::new(&it.namespace, it.key.clone()))
-            }
-
-            _ if has_types => {}
-            Step::PutTyped(typed) => *step = Step::Put(std::mem::take(&mut typed.put)),
-            Step::GetType(get) => *step = Step::Get(std::mem::take(get)),
-
-            // A cluster without value types has no consumer groups either, so select nothing.
-            Step::Lookup(it)
-                if matches!(
-                    it.operation,
-                    Lookup::Groups(GroupLookup::Groups | GroupLookup::Details { .. })
-                ) =>
-            {
-                it.operation = Lookup::Select(Span::NONE.into());
-            }
-
-            _ if has_collections => {}
-            Step::Lookup(it) if it.kind == CollectionKind::Hash => {
-                *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
-            }
-            Step::TouchValue(touch) => *step = Step::Touch(touch.clone()),
-
-            // Use the shortest positive TTL, because a leader of release 0.1 rejects a TTL of zero, and with it the
-            // whole request.
-            Step::Touch(touch) if touch.lifetime == Lifetime::Ttl(Duration::ZERO) => {
-                touch.lifetime = Lifetime::Ttl(Duration::from_millis(1));
-            }
-            _ => {}
         }
     }
 }

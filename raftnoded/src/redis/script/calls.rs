@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, Step, TypedPage},
+    protocol::{Step, TypedPage},
     types::List,
 };
 use raftnoded_state::state_machine::{Halt, Stage};
@@ -53,13 +53,7 @@ pub(super) struct Host<'a, 'b, 'c> {
 impl Host<'_, '_, '_> {
     pub(super) fn call(&mut self, request: Request) -> Result<Reply, Exceeded> {
         let (hub, calendar) = (self.supervisor.hub(), || self.supervisor.calendar());
-        let result = match commands::plan_scripted(
-            hub,
-            calendar,
-            |it| self.stage.has(it),
-            &self.namespace,
-            request,
-        ) {
+        let result = match commands::plan_scripted(hub, calendar, &self.namespace, request) {
             Ok(Scripted::Steps(draft)) => self.run(draft),
             Ok(Scripted::Other(request)) => self.run_other(request),
             Err(error) => Err(error.into()),
@@ -90,8 +84,7 @@ impl Host<'_, '_, '_> {
         self.take_measured(steps)
     }
 
-    fn take_measured(&mut self, mut steps: Steps) -> Result<Results, Stop> {
-        steps.downgrade(0, |feature| self.stage.has(feature));
+    fn take_measured(&mut self, steps: Steps) -> Result<Results, Stop> {
         let steps = steps.into_vec();
         for step in &steps {
             if self.only_reads && !step.only_reads() {
@@ -159,9 +152,7 @@ impl Host<'_, '_, '_> {
                     let bookmark =
                         commands::add_bookmark(self.supervisor.hub(), &self.namespace, next);
                     cursor = bookmark.cursor;
-                    if self.stage.has(Feature::Bookmarks) {
-                        self.stage.take(&[Step::Bookmark(bookmark)])?;
-                    }
+                    self.stage.take(&[Step::Bookmark(bookmark)])?;
                 }
 
                 Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(keys)])
@@ -186,7 +177,6 @@ impl Host<'_, '_, '_> {
             // Report no replicas, because the writes of the script are not replicated yet.
             ("wait", _) => Reply::Integer(0),
 
-            ("bitfield" | "bitop" | "setbit", _) => self.write_bits(&request)?,
             ("copy", _) => self.copy(&request)?,
             ("randomkey", _) => Reply::maybe(self.random_key()?),
             (name @ ("sort" | "sort_ro"), _) => self.sort(&request, name == "sort")?,

@@ -6,7 +6,7 @@ use axum::{
 };
 use bytes::Bytes;
 use common::{
-    Error, json,
+    json,
     types::{MAX_KEY_BYTES, MAX_UNDO_KEYS, Revision, UndoPreview, UndoReply},
 };
 use serde::{Deserialize, Serialize};
@@ -128,18 +128,14 @@ pub(super) async fn undo(
             let evictions = steps.main().count_evictions(&namespace).await;
             Reply::Effects(request.await?, evictions.count().await)
         }
-        true => match request.preview().await {
-            // An older cluster has no previews, so fall back to a dry run, which reports only the effects.
-            Err(Error::UpgradeRequired { .. }) => Reply::Effects(request.dry_run().await?, None),
-            preview => Reply::Preview(preview?),
-        },
+        true => Reply::Preview(request.preview().await?),
     };
 
     let size = size::encoded(&reply);
     let encode = move || {
         let undone = match &reply {
             Reply::Effects(effects, evicted) => {
-                let mut undone = json::Undone::new(&namespace, effects, dry_run);
+                let mut undone = json::Undone::new(&namespace, effects, false);
                 undone.evicted = *evicted;
                 undone
             }

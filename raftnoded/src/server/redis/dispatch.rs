@@ -13,7 +13,7 @@ use super::{
     pipeline::store_if,
     pubsub, transaction, watch,
 };
-use crate::redis::{commands::downgrade, reply::Reply};
+use crate::redis::reply::Reply;
 
 /// The size of the longest reply to CLIENT LIST.
 const CLIENT_LIST_BYTES: usize = MAX_LISTED_CLIENTS * 512;
@@ -43,8 +43,7 @@ impl Dispatcher {
         match command {
             Unbatched::Watch(keys) => watch::watch(context, keys).await,
             Unbatched::Exec(queued) => transaction::exec(context, queued).await,
-            Unbatched::StoreIf(compare, mut steps) => {
-                downgrade(&mut steps, |feature| service.has(feature));
+            Unbatched::StoreIf(compare, steps) => {
                 let backend = context.backend().clone();
                 let stored = context
                     .attend(store_if(&backend.client, compare, &steps))

@@ -160,7 +160,7 @@ impl Fetcher {
                     let step = &self.steps[command.clone()][0];
                     let result = &mut self.results.0[0];
 
-                    if let Some(part) = shrink::part_of(context, step, result) {
+                    if let Some(part) = shrink::part_of(step, result) {
                         let bytes = self.steps.size(command);
                         // Boxed to keep the connection's future small.
                         *result =

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use common::{
     Rejection,
-    protocol::{Answer, Feature, Lookup, Run, Step, StepResult},
+    protocol::{Answer, Lookup, Run, Step, StepResult},
     types::{Comparison, Get, Operator, Target},
 };
 use raftnoded_base::limits::{MAX_REPLY, max_local_reply};
@@ -23,11 +23,6 @@ use crate::{
     redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
 };
-
-/// How often a transaction reads again before feature level 5, because another client has changed what it has read.
-const ATTEMPTS: usize = 5;
-
-const KEEPS_CHANGING: &str = "the transaction reads more than 8 MiB of a key that keeps changing, and changed nothing; RENAME the key first, or read less";
 
 const WRONG_PATCH: &str = "the transaction has run, but its reply belongs to another request";
 
@@ -148,49 +143,44 @@ pub(super) async fn run_with_large_reads(
     let count = lookups.len();
     lookups.extend(keys.iter().cloned().map(Step::Get));
 
-    for _ in 0..ATTEMPTS {
-        let mut found = read_all(context, lookups.clone()).await?;
-        let revisions = keys.iter().zip(found.split_off(count));
-        let revisions = revisions.map(|(get, result)| unchanged(get, result));
+    let mut found = read_all(context, lookups).await?;
+    let revisions = keys.iter().zip(found.split_off(count));
+    let revisions = revisions.map(|(get, result)| unchanged(get, result));
 
-        // A hash may be a value. The reply could not hold more of those, and the writes may delete them.
-        let values = found
-            .iter()
-            .filter(|result| matches!(result, StepResult::Entry(_)));
-        if results_size(values) > MAX_REPLY as usize {
-            return Err(Reply::too_large().into());
-        }
-        if watch::has_changed(context, &mut watched).await? {
-            return Ok(None);
-        }
-
-        let rest = Run {
-            compare: run.compare.iter().cloned().chain(revisions).collect(),
-            steps: others.clone(),
-            all_or_none: true,
-        };
-        match direct::submit(context, rest).await? {
-            Some(taken) => {
-                let (mut found, mut taken) = (found.into_iter(), taken.into_iter());
-                let results = is_lookup.iter().filter_map(|is_lookup| match is_lookup {
-                    true => found.next(),
-                    false => taken.next(),
-                });
-                let results = Vec::from_iter(results);
-                context
-                    .link
-                    .usage
-                    .hold(Use::Results, results_size(&results));
-                return Ok(Some(results));
-            }
-            None if context.service().has(Feature::Rereads) => {
-                let places = (0..reads).filter(|at| is_lookup[*at]);
-                return run_with_rereads(context, run, places.zip(found).collect()).await;
-            }
-            None => context.link.usage.hold(Use::Results, 0),
-        }
+    // A hash may be a value. The reply could not hold more of those, and the writes may delete them.
+    let values = found
+        .iter()
+        .filter(|result| matches!(result, StepResult::Entry(_)));
+    if results_size(values) > MAX_REPLY as usize {
+        return Err(Reply::too_large().into());
     }
-    Err(Reply::error(KEEPS_CHANGING).into())
+    if watch::has_changed(context, &mut watched).await? {
+        return Ok(None);
+    }
+
+    let rest = Run {
+        compare: run.compare.iter().cloned().chain(revisions).collect(),
+        steps: others,
+        all_or_none: true,
+    };
+    let Some(taken) = direct::submit(context, rest).await? else {
+        // Another client has changed a key that was read or watched.
+        let places = (0..reads).filter(|at| is_lookup[*at]);
+        return run_with_rereads(context, run, places.zip(found).collect()).await;
+    };
+
+    // Put the results back in the order of the steps.
+    let (mut found, mut taken) = (found.into_iter(), taken.into_iter());
+    let results = is_lookup.iter().filter_map(|is_lookup| match is_lookup {
+        true => found.next(),
+        false => taken.next(),
+    });
+    let results = Vec::from_iter(results);
+    context
+        .link
+        .usage
+        .hold(Use::Results, results_size(&results));
+    Ok(Some(results))
 }
 
 /// Runs a whole transaction, given earlier results of its lookups with their places among the steps.

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use common::{
-    protocol::{Feature, Step, TypedList, TypedPage},
+    protocol::{Step, TypedList, TypedPage},
     types::{Entry, List},
 };
 use raftnoded_base::limits::MAX_COMMAND_BYTES;
@@ -96,7 +96,7 @@ async fn page_of(context: &mut Context<'_>, scan: &Scan) -> Outcome<Option<Bytes
         if page.is_some() || scan.cursor == 0 {
             return Ok(page);
         }
-        if began.elapsed() > BOOKMARK_DELAY || !service.has(Feature::Bookmarks) {
+        if began.elapsed() > BOOKMARK_DELAY {
             // Boxed to keep the connection's future small.
             return Box::pin(search_cursor(context, scan)).await;
         }
@@ -151,8 +151,7 @@ impl Bookmarks {
         );
         let (cursor, bytes) = (bookmark.cursor, bookmark.page.len());
 
-        if service.has(Feature::Bookmarks)
-            && service.welcome().members.len() > 1
+        if service.welcome().members.len() > 1
             && let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_owned()
         {
             let backend = Arc::clone(context.cluster_backend());
@@ -187,9 +186,9 @@ impl Keys {
         kind: Option<String>,
     ) -> Outcome<Option<Bytes>> {
         let reserved = context.reserve(PAGE_BYTES).await?;
-        let typed = match kind.is_some() && context.service().has(Feature::ValueTypes) {
-            true => read_long(context, TypedList(list)).await?,
-            false => read_long(context, list).await?.map(TypedPage::from),
+        let typed = match kind {
+            Some(_) => read_long(context, TypedList(list)).await?,
+            None => read_long(context, list).await?.map(TypedPage::from),
         };
         let Some(mut typed) = typed else {
             return Ok(None);

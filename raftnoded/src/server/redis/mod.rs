@@ -24,13 +24,11 @@
 //! | [`lines`] | Keeps the blocked commands of all connections in order. |
 //! | [`pubsub`] | Changes subscriptions, and delivers messages. |
 //! | [`transaction`] | Runs EXEC and MSET, each in one log entry. |
-//! | [`quota`] | Predicts whether a transaction fits in a quota. |
 //! | [`batch`] | Collects commands, and writes their replies in order. |
 //! | [`fetch`] | Gets the results of a batch, and handles requests that end early. |
 //! | [`large_read`] | Repeats a read whose result was too large. |
 //! | [`shrink`] | Runs a large removal in parts. |
 //! | [`watch`] | Runs WATCH, and checks the watched keys. |
-//! | [`metadata`] | Finds the revisions and sizes of keys. |
 //! | [`direct`] | Sends steps in a request that no other connection shares. |
 //! | [`steps`] | Turns a command into steps, and their results into its reply. |
 //! | [`context`] | Gives a command the socket, session and rights of its connection. |
@@ -68,12 +66,10 @@ mod lines;
 mod link;
 mod listing;
 mod login;
-mod metadata;
 mod origin;
 mod outcome;
 mod pipeline;
 mod pubsub;
-mod quota;
 mod roles;
 mod sentinel;
 mod session;

@@ -18,7 +18,7 @@
 //! Every member but the replica reports the role of a master, even one that is unfit or has not joined yet. A client
 //! without a Sentinel may reject any other role, and a Sentinel names only members that it has found fit.
 
-use common::{protocol::Feature, types::NodeId};
+use common::types::NodeId;
 
 use crate::service::{Other, Service};
 
@@ -28,8 +28,6 @@ struct Seen {
     id: NodeId,
     is_voter: bool,
     is_fit: bool,
-    /// Whether it runs a release before 0.6. Its Sentinel may name any member as a master, and is its own replica.
-    is_old: bool,
     /// Whether its Sentinel has been asked for a replica.
     has_readers: bool,
 }
@@ -52,7 +50,6 @@ impl Roles {
             is_voter: members.any(|member| member.id == welcome.node_id && member.voter),
             // A member that is cut off misses the others before it counts as unfit.
             is_fit: service.fitness().unfit().is_none() && !service.is_stalled(),
-            is_old: false,
             has_readers: service.census().has_redis_readers(),
         };
 
@@ -71,7 +68,7 @@ impl Roles {
             masters.push(own.id);
         }
 
-        let has_replica = masters.len() > 1 && !all().any(|member| member.is_old);
+        let has_replica = masters.len() > 1;
         let replica = masters.last().copied().filter(|_| has_replica);
         if has_replica && all().any(|member| member.has_readers) {
             masters.pop();
@@ -88,15 +85,12 @@ impl Roles {
 
 impl Seen {
     fn of(other: &Other) -> Self {
-        let knows_roles = |level| Feature::RedisRoles.at_level(level);
-        let current = other.current().map(|report| &report.details);
         let last = other.report.as_ref().map(|report| &report.details);
 
         Self {
             id: other.member.id,
             is_voter: other.member.voter,
             is_fit: other.is_fit() == Some(true),
-            is_old: current.is_some_and(|details| !knows_roles(details.supported_level)),
             has_readers: last.is_some_and(|details| details.has_redis_readers),
         }
     }
@@ -155,7 +149,6 @@ mod tests {
             id,
             is_voter: true,
             is_fit: fit >> (id - 1) & 1 == 1,
-            is_old: false,
             has_readers: id == 1,
         };
         (1..=count).map(voter).collect()
@@ -183,14 +176,11 @@ mod tests {
     }
 
     #[test]
-    fn the_replica_is_a_master_without_readers_or_beside_an_old_member() {
+    fn the_replica_is_a_master_without_readers() {
         let mut all = voters(3, 0b111);
         assert_eq!(seen_by(&all[2], &all).master_of(3), Some(1));
 
-        all[1].is_old = true;
-        assert_eq!(seen_by(&all[2], &all).replica, None);
-
-        (all[1].is_old, all[0].has_readers) = (false, false);
+        all[0].has_readers = false;
         let roles = seen_by(&all[2], &all);
         assert_eq!((roles.master_of(3), roles.masters), (None, vec![1, 2, 3]));
     }

@@ -4,7 +4,7 @@
 
 use common::{
     Rejection,
-    protocol::{Answer, Feature, Mutation, Step, StepResult},
+    protocol::{Answer, Mutation, Step, StepResult},
 };
 
 use super::{
@@ -14,13 +14,13 @@ use super::{
 use crate::redis::{commands::mismatch, reply::Reply};
 
 /// Returns the step that does a part of another one, if that has this result because it removes too much.
-pub(super) fn part_of(context: &Context<'_>, step: &Step, result: &StepResult) -> Option<Step> {
+pub(super) fn part_of(step: &Step, result: &StepResult) -> Option<Step> {
     let (Step::Mutate(step), StepResult::Rejected(Rejection::ReplyTooLarge { .. })) =
         (step, result)
     else {
         return None;
     };
-    if !step.operation.can_shrink() || !context.service().has(Feature::Shrinking) {
+    if !step.operation.can_shrink() {
         return None;
     }
     let mut part = step.clone();

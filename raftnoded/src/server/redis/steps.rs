@@ -43,7 +43,7 @@ pub(super) async fn add_permitted(
     Ok(pending)
 }
 
-/// Adds the steps of a command, in a form that the feature level of the cluster allows.
+/// Adds the steps of a command.
 pub(super) async fn add(
     context: &mut Context<'_>,
     draft: Draft,
@@ -51,7 +51,6 @@ pub(super) async fn add(
 ) -> io::Result<Pending> {
     let namespace = &context.session.settings.namespace;
     let bounds = context.session.bounds;
-    let before = steps.len();
 
     let call = if draft.takes_long() {
         // The other thread needs to own the steps, and gives them back.
@@ -66,7 +65,6 @@ pub(super) async fn add(
         draft.add_to(steps, namespace, &bounds)
     };
 
-    steps.downgrade(before, |feature| context.service().has(feature));
     Ok(call.map_or_else(Pending::Ready, Pending::Waiting))
 }
 

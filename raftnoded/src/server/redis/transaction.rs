@@ -2,18 +2,10 @@
 //!
 //! Their steps are collected in a [`Unit`], which becomes one log entry. That entry also compares the keys of a
 //! [`watch`].
-//!
-//! # Caveats
-//!
-//! Without [`Feature::NetEffects`], a quota can reject each step of a run. So commands that only store values
-//! become a [`Txn`](common::types::Txn). For others with MSET, the quota is then checked before. Concurrent
-//! writes can use it up.
-
-use std::collections::BTreeSet;
 
 use common::{
     Error, Rejection,
-    protocol::{Feature, Requeue, Run, Step, StepResult, TypedPut},
+    protocol::{Requeue, Run, Step, StepResult, TypedPut},
     types::MAX_DELETE_BYTES,
 };
 use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_REPLY};
@@ -26,7 +18,6 @@ use super::{
     large_read::{may_read_large, run_with_large_reads},
     outcome::{Failed, Outcome},
     pipeline::store_if,
-    quota::check_quota,
     session::Transaction,
     steps::{self, Pending},
     watch,
@@ -127,17 +118,13 @@ pub(super) async fn add_all_or_none(
 struct Unit {
     steps: Steps,
     replies: Vec<Pending>,
-    /// The namespaces in which a command must store all its keys or none.
-    all_or_none: BTreeSet<String>,
+    /// Whether a command must store all its keys or none.
+    has_mset: bool,
 }
 
 impl Unit {
     async fn add(&mut self, context: &mut Context<'_>, draft: Draft) -> Outcome<()> {
-        if draft.is_all_or_none() {
-            let namespace = context.session.settings.namespace.clone();
-            self.all_or_none.insert(namespace);
-        }
-
+        self.has_mset |= draft.is_all_or_none();
         let pending = steps::add(context, draft, &mut self.steps).await?;
         self.replies.push(pending);
         Ok(())
@@ -145,7 +132,7 @@ impl Unit {
 
     /// Returns the replies to the commands, or `None` if a watched key has changed.
     async fn run(self, context: &mut Context<'_>, watched: Watched) -> Outcome<Option<Vec<Reply>>> {
-        let Some(results) = commit(context, self.steps, self.all_or_none, watched).await? else {
+        let Some(results) = commit(context, self.steps, self.has_mset, watched).await? else {
             return Ok(None);
         };
 
@@ -192,7 +179,7 @@ fn only_stores(step: &Step) -> bool {
 async fn commit(
     context: &mut Context<'_>,
     steps: Steps,
-    all_or_none: BTreeSet<String>,
+    has_mset: bool,
     mut watched: Watched,
 ) -> Outcome<Option<Vec<StepResult>>> {
     let all = 0..steps.len();
@@ -202,13 +189,13 @@ async fn commit(
 
     // An MSET among plain puts becomes a `Txn`. Everything else is a `Run`.
     let bytes = steps.size(all.clone());
-    let is_txn = !all_or_none.is_empty()
+    let is_txn = has_mset
         && bytes + watched.bytes() <= MAX_DELETE_BYTES
         && steps[all.clone()].iter().all(only_stores);
 
     // Check the rights here: a forbidden command must not fail those of other connections, or learn about a quota.
     let service = context.service();
-    if !all_or_none.is_empty() {
+    if has_mset {
         service.check_steps(context.sender(), &steps[all]).await?;
     }
 
@@ -219,13 +206,6 @@ async fn commit(
             .pipeline_for(&context.session.settings.namespace);
         let stored = pipeline.store(context.session.origin.id, steps.into_vec(), bytes);
         return Ok(Some(context.attend(stored).await??));
-    }
-
-    let needs_guess = !is_txn && !service.has(Feature::NetEffects);
-    if needs_guess {
-        for namespace in &all_or_none {
-            check_quota(context, namespace, &steps).await?;
-        }
     }
 
     // Ask the guards last, after the wait for memory, so that they miss as little as possible.

@@ -9,20 +9,26 @@
 //! A change of that kind is missed if it is committed while the entry is on its way to the log.
 
 use bytes::Bytes;
-use common::Error;
+use common::{
+    Error,
+    protocol::{Step, StepResult},
+    types::{Get, Revision},
+};
 use raftnoded_base::limits::MAX_WATCHED;
 
 use super::{
     context::Context,
     limits::CHECK_EVERY,
-    metadata::look_up,
     outcome::Outcome,
     watched::{Watched, comparison_size},
 };
 use crate::{
-    redis::reply::Reply,
+    redis::{commands::Steps, reply::Reply},
     service::{Service, budget::Use},
 };
+
+/// The number of keys to look up at once. They fit in a request of the pipeline.
+const LOOKUPS: usize = 60;
 
 /// Runs WATCH for distinct keys.
 pub(super) async fn watch(context: &mut Context<'_>, mut keys: Vec<Bytes>) -> Outcome<Reply> {
@@ -52,11 +58,9 @@ pub(super) async fn watch(context: &mut Context<'_>, mut keys: Vec<Bytes>) -> Ou
         context.link.usage.pace().await;
     }
 
-    let backend = context.backend().clone();
-    let found = look_up(context, &backend, &namespace, &keys).await?;
+    let revisions = revisions_of(context, &namespace, &keys).await?;
     let watched = &mut context.session.watched;
-    for ((guard, key), found) in guarded.into_iter().zip(found) {
-        let revision = found.map_or(0, |found| found.revision);
+    for ((guard, key), revision) in guarded.into_iter().zip(revisions) {
         watched.insert(&namespace, key, revision, guard);
     }
 
@@ -65,6 +69,35 @@ pub(super) async fn watch(context: &mut Context<'_>, mut keys: Vec<Bytes>) -> Ou
         .usage
         .hold(Use::Session, context.session.memory());
     Ok(Reply::OK)
+}
+
+/// Returns the revision of each key, or 0 if it is missing. It keeps no value.
+async fn revisions_of(
+    context: &mut Context<'_>,
+    namespace: &str,
+    keys: &[Bytes],
+) -> Outcome<Vec<Revision>> {
+    let backend = context.backend().clone();
+    let mut revisions = Vec::with_capacity(keys.len());
+    while revisions.len() < keys.len() {
+        let next = keys[revisions.len()..].iter().take(LOOKUPS);
+        let mut steps = Steps::default();
+        steps.add(namespace, &context.session.bounds, |steps| {
+            steps.extend(next.map(|key| Step::Get(Get::new(namespace, key.clone()))));
+            Ok(())
+        })?;
+
+        context.link.room().await?;
+        let (bytes, limited_by) = (steps.size(0..steps.len()), context.link.usage.limited_by());
+        let results = backend.pipeline.run(steps.into_vec(), bytes, limited_by);
+        let results = context.attend(results).await??;
+
+        revisions.extend(results.into_iter().map(|result| match result {
+            StepResult::Entry(Some(entry)) => entry.revision,
+            _ => 0,
+        }));
+    }
+    Ok(revisions)
 }
 
 /// Returns whether a guard has noticed an acknowledged change.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use common::{Error, protocol::Feature, types::FeatureLevel};
+use common::{Error, types::FeatureLevel};
 use raftnoded_base::engine::Engine;
 use raftnoded_raft::{Consensus, RaftMember};
 use raftnoded_state::hub::Hub;
@@ -56,7 +56,6 @@ impl Replica {
     pub(crate) fn calendar(&self) -> Calendar {
         Calendar {
             date: self.consensus.date().clone(),
-            stores_dates: self.consensus.has(Feature::Dates),
         }
     }
 }

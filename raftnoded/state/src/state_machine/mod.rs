@@ -118,7 +118,6 @@ pub use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
-pub use context::bits::look_up_bits;
 pub use context::date::{due_jump, is_date_outdated, jump_back_over};
 pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, describe_cache};

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Answer, BitOperator, Feature, GroupLookup, GroupRow, Lookup, Mutation, Span, Step,
-        StepResult, TypedPut,
+        Answer, BitOperator, GroupLookup, GroupRow, Lookup, Mutation, Span, Step, StepResult,
+        TypedPut,
     },
     types::{CollectionKind, Element, Get, Lifetime, Put},
 };
@@ -112,7 +112,7 @@ impl Host<'_, '_, '_> {
 
         // Copy the elements.
         let mut mutations = Vec::new();
-        if from.1 == self.namespace && self.stage.has(Feature::Copies) {
+        if from.1 == self.namespace {
             // Let each member copy them from its own state, so that they stay out of the log.
             mutations.push(Mutation::StoreCopy(from.2.clone()));
         } else {

@@ -1,7 +1,6 @@
 //! Procedures: commands whose steps depend on the data. The leader runs them like scripts, so `apply` knows only
 //! their effects. A script can call them, too.
 
-mod bits;
 mod copy;
 mod random;
 mod sort;

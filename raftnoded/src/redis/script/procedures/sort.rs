@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, Mutation},
+    protocol::Mutation,
     types::{CollectionKind, MAX_KEY_BYTES, Score},
 };
 
@@ -127,25 +127,11 @@ impl Host<'_, '_, '_> {
 
         // STORE replaces the target with a list, in which a missing value is an empty string.
         let values: Vec<_> = result.into_iter().map(Option::unwrap_or_default).collect();
-        if self.stage.has(Feature::SortedLists) {
-            let (count, on) = (
-                values.len(),
-                On(CollectionKind::List, &self.namespace, target),
-            );
-            self.take([on.mutation(Mutation::StoreSorted(values))])?
-                .next()?;
-            return Ok(Reply::count(count));
-        }
-
-        // A lower feature level has no single step for that, so use two commands.
-        self.command("del", &[target])?;
-        if !values.is_empty() {
-            self.command(
-                "rpush",
-                &[target].into_iter().chain(&values).collect::<Vec<_>>(),
-            )?;
-        }
-        Ok(Reply::count(values.len()))
+        let count = values.len();
+        let list = On(CollectionKind::List, &self.namespace, target);
+        self.take([list.mutation(Mutation::StoreSorted(values))])?
+            .next()?;
+        Ok(Reply::count(count))
     }
 
     fn ordered(

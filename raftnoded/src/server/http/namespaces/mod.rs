@@ -10,11 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use common::{
-    Client, Error, ErrorCode, json,
-    protocol::{
-        CacheInfo, Configure, ConfigureError, Description, EvictionPolicy, Losses, Recipient,
-    },
-    types::{Consistency, DeleteNamespace, HistoryInfo, ListNamespaces, NamespaceInfo},
+    json,
+    protocol::{CacheInfo, Configure, Description, EvictionPolicy, Losses, Recipient},
+    types::{DeleteNamespace, HistoryInfo, ListNamespaces, NamespaceInfo},
 };
 use serde::{Deserialize, Serialize};
 use tokio::try_join;
@@ -88,15 +86,6 @@ fn in_full(space: &Description, losses: Option<Losses>) -> Response {
     Json(described).into_response()
 }
 
-/// Describes the histories of all namespaces.
-async fn histories(client: &Client, consistency: Consistency) -> Result<Vec<HistoryInfo>, Error> {
-    match client.describe_histories(None, consistency).await {
-        // The leader runs a release without histories.
-        Err(Error::UpgradeRequired { .. }) => Ok(Vec::new()),
-        result => result,
-    }
-}
-
 /// All namespaces.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Namespaces<'a> {
@@ -118,7 +107,7 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
     let found = read.fetch(JSON_GROWTH, || async move {
         try_join!(
             client.read(ListNamespaces, consistency),
-            histories(client, consistency),
+            client.describe_histories(None, consistency),
             client.describe_caches(consistency)
         )
     });
@@ -213,33 +202,14 @@ async fn configure(
         let preview = steps.client.preview_settings(change).await?;
         return Ok(in_full(&preview.after, Some(preview.losses)));
     }
-    let configured = steps.main().configure(change).await.map_err(problem)?;
+    let configured = steps.main().configure(change).await;
+    let configured = configured.map_err(|error| error.cause)?;
     let status = if change.creates() {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
     Ok((status, in_full(&configured.space, None)).into_response())
-}
-
-/// Converts an error. After a part of the change, the cause alone would promise that nothing was changed.
-fn problem(error: ConfigureError) -> Problem {
-    if !error.is_partial || error.cause.code() == ErrorCode::InvalidTag {
-        return error.cause.into();
-    }
-    let advice = if error.is_refusal() {
-        "GET shows them, and the same change would be refused again"
-    } else {
-        "set them again with PATCH"
-    };
-    let cause = error.cause.to_string().replace("; nothing was changed", "");
-    let detail =
-        format!("the namespace may have only some of its new settings; {advice} (cause: {cause})");
-    Problem::new(
-        StatusCode::GATEWAY_TIMEOUT,
-        ErrorCode::OutcomeUnknown.as_str(),
-        detail,
-    )
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

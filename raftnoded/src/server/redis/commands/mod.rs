@@ -145,7 +145,6 @@ fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
         settings.version,
         hub,
         calendar,
-        |feature| session.gateway.service.has(feature),
     );
 
     let planned = match drafted {

@@ -58,11 +58,10 @@ fn ignoring_case(pattern: &[u8]) -> Pattern {
     Pattern::new(pattern.to_ascii_lowercase().into())
 }
 
-/// Returns the policy of a database. Redis has no name for that of a cache at feature level 2.
+/// Returns the policy of a database.
 fn policy(cache: Option<CacheInfo>) -> &'static str {
-    cache.map_or("noeviction", |cache| {
-        cache.policy.map_or("allkeys-ttl", EvictionPolicy::as_str)
-    })
+    let policy = cache.and_then(|cache| cache.policy);
+    policy.map_or("noeviction", EvictionPolicy::as_str)
 }
 
 /// Plans CONFIG SET. Returns `None` for other subcommands and settings.

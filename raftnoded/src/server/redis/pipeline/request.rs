@@ -63,7 +63,7 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
         };
     }
 
-    // Plain gets use `GetMany`, because a leader of release 0.1 knows no other read of several keys.
+    // Plain gets use `GetMany`, which prefetches their keys together.
     if steps.iter().all(|step| matches!(step, Step::Get(_))) {
         let keys = steps.into_iter().filter_map(|step| match step {
             Step::Get(get) => Some(get),

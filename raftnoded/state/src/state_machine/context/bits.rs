@@ -220,11 +220,6 @@ impl<'a> Bits<'a> {
     }
 }
 
-/// Answers a read of a value that is in memory, or is missing.
-pub fn look_up_bits(value: Option<&[u8]>, lookup: &BitLookup) -> Result<Answer, StoreError> {
-    value.map_or(Bits::Missing, Bits::Value).look_up(lookup)
-}
-
 /// Returns the value of a bitmap of at most `limit` bytes.
 #[inline]
 fn value_of(
