@@ -14,12 +14,9 @@ use super::{
     history::{fails, object, run},
     tui::{answer, quit},
 };
-use crate::{
-    compatibility::levels::found_at_level,
-    harness::{
-        cluster::{Cluster, Kind, Screen},
-        curl::Http,
-    },
+use crate::harness::{
+    cluster::{Cluster, Kind, Screen},
+    curl::Http,
 };
 
 /// Creates a cache with 100 keys of 3 bytes.
@@ -32,37 +29,35 @@ async fn fill_cache(cluster: &Cluster, name: &str) {
 }
 
 #[tokio::test]
-async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_level() {
-    let older = found_at_level(2, false, &[]).await;
-    for cluster in [older, Cluster::single(&[]).await] {
-        let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
-        fill_cache(&cluster, "one").await;
-        fill_cache(&cluster, "two").await;
-        let set = run(&raftctl, "ns set one --evict off --max-keys 10");
-        assert!(set.stderr.contains("only deletes are accepted"), "{set:?}");
-        let key = ["-H", "Idempotency-Key: k"];
-        let patch = || http.send("PATCH", "/v1/ns/two?evict=false&max_keys=10", &key);
-        assert_eq!(patch().expect(200).json(), patch().expect(200).json());
-        for name in ["one", "two"] {
-            let space = object(&raftctl, &format!("ns describe {name}"));
-            assert_eq!(
-                json!([space["keys"], space["max_keys"], space["evict"]]),
-                json!([100, 10, null])
-            );
-        }
-
-        object(&raftctl, "ns create etcd --etcd --history 2h");
-        let before = object(&raftctl, "ns describe etcd");
-        fails(
-            &raftctl,
-            "ns set etcd --history 1h --default-ttl 1m -q",
-            2,
-            "invalid",
+async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing() {
+    let cluster = Cluster::single(&[]).await;
+    let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
+    fill_cache(&cluster, "one").await;
+    fill_cache(&cluster, "two").await;
+    let set = run(&raftctl, "ns set one --evict off --max-keys 10");
+    assert!(set.stderr.contains("only deletes are accepted"), "{set:?}");
+    let key = ["-H", "Idempotency-Key: k"];
+    let patch = || http.send("PATCH", "/v1/ns/two?evict=false&max_keys=10", &key);
+    assert_eq!(patch().expect(200).json(), patch().expect(200).json());
+    for name in ["one", "two"] {
+        let space = object(&raftctl, &format!("ns describe {name}"));
+        assert_eq!(
+            json!([space["keys"], space["max_keys"], space["evict"]]),
+            json!([100, 10, null])
         );
-        http.send("PATCH", "/v1/ns/etcd?max_keys=1&history=off", &[])
-            .fails(400, "invalid");
-        assert_eq!(object(&raftctl, "ns describe etcd"), before);
     }
+
+    object(&raftctl, "ns create etcd --etcd --history 2h");
+    let before = object(&raftctl, "ns describe etcd");
+    fails(
+        &raftctl,
+        "ns set etcd --history 1h --default-ttl 1m -q",
+        2,
+        "invalid",
+    );
+    http.send("PATCH", "/v1/ns/etcd?max_keys=1&history=off", &[])
+        .fails(400, "invalid");
+    assert_eq!(object(&raftctl, "ns describe etcd"), before);
 }
 
 #[tokio::test]
@@ -77,20 +72,6 @@ async fn a_new_etcd_namespace_takes_no_default_ttl() {
     change.limits.default_ttl = Change::Set(Duration::from_secs(60));
     let refused = cluster.client().await.configure(&change).await;
     assert_eq!(refused.expect_err("TTL").cause.code(), ErrorCode::Invalid);
-}
-
-#[tokio::test]
-async fn a_setting_that_the_level_lacks_prevents_the_others() {
-    let cluster = found_at_level(1, false, &[]).await;
-    let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
-    fails(&raftctl, "ns create cache --evict", 4, "upgrade_required");
-    fails(&raftctl, "ns describe cache", 3, "namespace_not_found");
-    let refused = http.send("PATCH", "/v1/ns/default?max_keys=1&evict=true", &[]);
-    assert_eq!(refused.json()["code"], "upgrade_required");
-    assert_eq!(
-        object(&raftctl, "ns describe default").get("max_keys"),
-        None
-    );
 }
 
 #[tokio::test]

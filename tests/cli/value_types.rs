@@ -4,13 +4,10 @@ use std::{io::Write, os::unix::fs::PermissionsExt, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::{
-    compatibility::levels::found_at_level,
-    harness::{
-        cluster::{Cluster, daemon, finish},
-        resp::Client,
-        wire::connect,
-    },
+use crate::harness::{
+    cluster::{Cluster, daemon, finish},
+    resp::Client,
+    wire::connect,
 };
 
 /// Sends a message of the Python package, and returns the `data` of the reply.
@@ -138,30 +135,4 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
     let warning = "warning: the text is not valid JSON, so the key loses the type json\n";
     edit("yes").is(0, "", warning);
     assert_eq!(get(&cluster, "default", "k"), "yes");
-}
-
-#[tokio::test]
-async fn an_unfinished_upgrade_has_no_types() {
-    let cluster = found_at_level(1, false, &[]).await;
-    assert_eq!(put(&cluster, "k", &json!(5)), true);
-    assert_eq!(get(&cluster, "default", "k"), "5");
-    assert_eq!(put(&cluster, "k", &Value::Null), false);
-    let mut redis = write_with_redis(&cluster);
-    let reads = "TYPE s:1; EVAL return(redis.call('type','s:1')) 0; SCAN 0 MATCH s:1 TYPE hash";
-    assert_eq!(redis.run(reads), "hash; hash; [0 [s:1]]");
-
-    let raftctl = cluster.raftctl(0);
-    assert_eq!(
-        raftctl
-            .run(&["export", "default", "--prefix", "k"])
-            .objects()[1],
-        json!({"key": "k", "value": "5"})
-    );
-    let lines = br#"{"key":"a","value":"5","value_type":"json"}
-{"key":"b","value":"5"}"#;
-    let imported = raftctl.run_with_input(lines, &["import", "default"]);
-    assert!(
-        imported.code == 0 && imported.stderr.contains("without their types"),
-        "{imported:?}"
-    );
 }

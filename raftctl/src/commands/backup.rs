@@ -273,7 +273,7 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     })
     .await?;
 
-    // A member of an earlier release cannot check that.
+    // The list is of use even if the check has failed.
     let check = check.unwrap_or_default();
     let last = check.missing_last.map(|file| format!("the backup {file}"));
     let gap = check

@@ -97,9 +97,5 @@ fn check_complete(comparison: &Comparison, leader: &str) -> Result<(), Failure> 
 fn incomplete(reasons: &[String]) -> Failure {
     let message = format!("the comparison is incomplete: {}", reasons.join("; "));
     let failure = Failure::new(Exit::ERROR, "incomplete", message);
-    failure.with_hint(hint![
-        "try again when ",
-        command("health"),
-        " succeeds, and all members are upgraded"
-    ])
+    failure.with_hint(hint!["try again when ", command("health"), " succeeds"])
 }

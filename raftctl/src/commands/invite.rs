@@ -41,7 +41,7 @@ pub(super) async fn run(
         .as_ref()
         .map(|name| cluster.find_replaced(name));
     let old = old.transpose()?;
-    // Scripts combine their own options with the command of a closed cluster, so it stays as in earlier releases.
+    // Scripts combine their own options with the command of a closed cluster, so they get only what is needed.
     let is_short = cluster.is_closed && !io::stdout().is_terminal();
     let mut contacts = contacts(cluster, old)?;
     if is_short {

@@ -82,7 +82,7 @@ async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure
 
     // Finish if that is possible. The arms that do not return give the reason why it is not.
     let obstacle = match &upgrade.next {
-        NextStep::None if upgrade.level == 0 => "no member runs a newer release than 0.1",
+        NextStep::None if upgrade.level == 0 => "the cluster is not formed yet",
         NextStep::None => {
             let text = format!("the cluster already has {}", upgrade.words());
             return output.done_as(&record(upgrade.level), text);
@@ -107,7 +107,7 @@ async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure
     let message = format!("cannot finish the upgrade: {obstacle}; nothing was changed");
     let hint = upgrade
         .advice()
-        .unwrap_or_else(|| "upgrade the members first, one at a time".to_owned());
+        .unwrap_or_else(|| "`raftctl status` shows what its members wait for".to_owned());
     let code = ErrorCode::UpgradeBlocked.as_str();
     Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(Hint::of_member(&hint)))
 }

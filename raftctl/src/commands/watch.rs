@@ -69,9 +69,6 @@ pub(crate) struct Args {
     /// Watch only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,
-    /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with_all = ["prefix", "key"], allow_hyphen_values = true, value_parser = bytes())]
-    prefix_option: Option<Bytes>,
     /// Watch only this key
     #[arg(long, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
     key: Option<Bytes>,
@@ -100,8 +97,7 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the key or prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
-        Some((&self.namespace, prefix.or(self.key.as_ref())?))
+        Some((&self.namespace, self.prefix.as_ref().or(self.key.as_ref())?))
     }
 
     /// Records whether the command line ends as in `watch NS -- CMD`. clap does not tell where `--` was.
@@ -112,19 +108,17 @@ impl Args {
         let last = last.as_bytes();
 
         // In `watch -- NS`, the word is the namespace. A word with a leading dash needs `--`, and `app/` is no command.
-        let selects_keys =
-            self.prefix.is_some() || self.prefix_option.is_some() || self.key.is_some();
+        let selects_keys = self.prefix.is_some() || self.key.is_some();
         let is_prefix = last.starts_with(b"-") || folder::is_named_like(last);
         self.ends_like_command = dashes == "--" && selects_keys && !is_prefix;
     }
 
     fn options(&self) -> WatchOptions {
-        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
         WatchOptions {
             namespace: self.namespace.clone(),
             target: match &self.key {
                 Some(key) => WatchTarget::Key(key.clone()),
-                None => WatchTarget::Prefix(prefix.cloned().unwrap_or_default()),
+                None => WatchTarget::Prefix(self.prefix.clone().unwrap_or_default()),
             },
             start: match self.from_rev {
                 Some(revision) => Start::At(Cursor::at(revision)),

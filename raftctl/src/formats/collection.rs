@@ -32,7 +32,7 @@ impl CollectionPart {
     }
 
     /// Whether it is a whole collection that no error in its elements can refuse. So it can share a transaction.
-    pub(crate) fn can_join(&self) -> bool {
+    pub(super) fn can_join(&self) -> bool {
         use CollectionKind::{Hash, List, Set, SortedSet};
         self.is_whole() && matches!(self.so_far.kind, List | Set | SortedSet | Hash)
     }

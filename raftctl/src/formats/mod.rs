@@ -63,7 +63,6 @@ pub(crate) struct Item {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub(crate) create_revision: Revision,
-    pub(crate) revision: Revision,
     /// The size of its value, elements or blocks.
     pub(crate) size: u64,
     /// Whether it is a collection or a Bloom filter.

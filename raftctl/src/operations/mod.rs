@@ -1,6 +1,5 @@
 //! Work of several requests that the commands and the dashboard share. It asks no questions.
 
-pub(crate) mod browse;
 pub(crate) mod cover;
 pub(crate) mod export;
 pub(crate) mod state;

@@ -6,7 +6,6 @@
 use common::{
     Error,
     client::UndoRequest,
-    compat::if_supported,
     types::{KeyName, Moment, MoveObstacle, Moved, Revision, UndoNote, UndoPreview, UndoReply},
 };
 
@@ -64,33 +63,20 @@ pub(crate) struct Plan {
     /// The changes that it has found, named by their revision.
     pub(crate) changes: Changes,
     pub(crate) preview: UndoPreview,
-    /// Whether the cluster is not upgraded. It then reports only the effects, and reverts only whole revisions.
-    pub(crate) is_basic: bool,
 }
 
 impl Plan {
     /// Previews the undo of some changes. The request names their keys.
     pub(crate) async fn read(undo: UndoRequest, mut changes: Changes) -> Result<Self, Error> {
         if let Changes::Latest(revision) = changes {
-            match if_supported(undo.preview().await)? {
-                Some(preview)
-                    if revision.is_none_or(|revision| revision == preview.effects.undone) =>
-                {
-                    return Ok(Self::new(changes, preview, undo.seeks_delete()));
-                }
-                _ => changes = Changes::Revision(revision),
+            let preview = undo.preview().await?;
+            if revision.is_none_or(|revision| revision == preview.effects.undone) {
+                return Ok(Self::new(changes, preview, undo.seeks_delete()));
             }
+            changes = Changes::Revision(revision);
         }
-        let undo = changes.select(undo);
-        if let Some(preview) = if_supported(undo.preview().await)? {
-            return Ok(Self::new(changes, preview, false));
-        }
-        let mut preview = UndoPreview::default();
-        preview.effects = undo.dry_run().await?;
-        Ok(Self {
-            is_basic: true,
-            ..Self::new(changes, preview, false)
-        })
+        let preview = changes.select(undo).preview().await?;
+        Ok(Self::new(changes, preview, false))
     }
 
     fn new(wanted: Changes, preview: UndoPreview, seeks_delete: bool) -> Self {
@@ -104,11 +90,7 @@ impl Plan {
             Changes::Revision(_) => Changes::Revision(Some(undone)),
             Changes::After(_) => Changes::After(undone.into()),
         };
-        Self {
-            changes,
-            preview,
-            is_basic: false,
-        }
+        Self { changes, preview }
     }
 }
 

@@ -31,7 +31,6 @@ use super::{
 };
 use crate::{
     cluster::{DISTANT_TIMEOUT, MEMBER_TIMEOUT},
-    operations::browse,
     output::Failure,
     system::editor::not_text,
 };
@@ -229,7 +228,10 @@ impl Requests {
         query: Browse,
         apply: impl FnOnce(&mut Dashboard, Result<BrowsePage, String>) + Send + 'static,
     ) {
-        let read = move |client, consistency| browse::page(client, query.clone(), consistency);
+        let read = move |client: Client, consistency| {
+            let query = query.clone();
+            async move { client.ask(query, consistency).await }
+        };
         self.run(read_anywhere(self.client.clone(), read), |it, page| {
             let page = page.inspect_err(|error| it.shared.rights.on_error(error));
             apply(it, page.map_err(|error| reason(&error)));

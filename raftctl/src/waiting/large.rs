@@ -129,7 +129,7 @@ pub(crate) async fn unlocked(
             revision: change.revision,
         }),
         Err(error) if error.is_retryable() => Err(error),
-        // An older cluster has no large changes. The read reports all other errors.
+        // The read reports all other errors.
         _ => Ok(()),
     };
     outlast(output, look).await

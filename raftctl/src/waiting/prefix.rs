@@ -3,7 +3,7 @@
 //! A watch only tells when to read. So a reader never sees half of a transaction, and it cannot miss a change
 //! during an outage. The keys are held in memory, up to [`MAX_BYTES`].
 
-use std::{collections::HashSet, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
@@ -205,18 +205,6 @@ impl Prefix {
         }
     }
 
-    /// Returns whether a key has a plain value. At feature level 3, a bitmap has one that its events lack.
-    async fn has_value(&self, prefix: Bytes) -> Result<bool, Error> {
-        let list = List {
-            namespace: self.namespace.clone(),
-            prefix,
-            limit: 1,
-            ..List::default()
-        };
-        let page = self.client.read(list, Default::default()).await?;
-        Ok(page.entries.iter().any(is_plain))
-    }
-
     /// Waits for the end of the first set of changes after a revision.
     async fn changed(&self, after: Revision) -> Result<(), Error> {
         let mut watch = self.client.watch(WatchOptions {
@@ -227,16 +215,10 @@ impl Prefix {
             keys_only: true,
             resync: true,
         });
-        let mut ignored = HashSet::new();
         let mut change = async || loop {
             match watch.next().await {
                 // Sketches and collections change all the time, and are no configuration.
-                Ok(WatchItem::Event(event)) if event.kind == EventKind::Change => {
-                    let key = Bytes::copy_from_slice(&event.key);
-                    if ignored.insert(key.clone()) && self.has_value(key).await? {
-                        return Ok(());
-                    }
-                }
+                Ok(WatchItem::Event(event)) if event.kind == EventKind::Change => {}
                 item => return item.map(drop),
             }
         };

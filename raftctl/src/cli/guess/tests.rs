@@ -74,7 +74,7 @@ fn other_guesses_get_a_tip() {
         ("events app", "watch NS PREFIX"),
         ("get events", "raftctl tui"),
         ("lock app deploy ./deploy.sh", "write -- before"),
-        ("watch app --prefix prod/ -- ./reload.sh", "--exec CMD"),
+        ("watch app --key prod -- ./reload.sh", "--exec CMD"),
         ("watch app prod/ -- ./reload.sh", "--exec CMD"),
         ("queue push jobs a", "Redis list"),
         ("session list", "lease ls"),

@@ -7,10 +7,7 @@ mod source;
 mod survey;
 mod undo;
 
-use std::{
-    cell::{Cell, OnceCell},
-    collections::HashSet,
-};
+use std::{cell::OnceCell, collections::HashSet};
 
 use bytes::Bytes;
 use common::{
@@ -160,8 +157,6 @@ struct Job<'a> {
     etcd: Option<Revision>,
     /// The keys with a lease that would be overwritten. The survey finds them.
     leased: OnceCell<HashSet<Bytes>>,
-    /// Whether the cluster has [`Feature::Moves`](common::protocol::Feature::Moves). It is true until a move shows otherwise.
-    has_moves: Cell<bool>,
     bar: ProgressBar,
 }
 
@@ -176,11 +171,6 @@ impl Job<'_> {
 
     fn is_move(&self) -> bool {
         self.verb == Verb::Move
-    }
-
-    /// Returns whether the cluster gives the keys their new names, so that their contents need not be read.
-    fn is_rename(&self) -> bool {
-        self.is_move() && (self.route.is_within_namespace() || self.has_moves.get())
     }
 
     fn destination(&self) -> Destination {
@@ -260,7 +250,6 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
         client: &client,
         impatient,
         leased: OnceCell::new(),
-        has_moves: Cell::new(true),
         bar,
     };
 
@@ -436,7 +425,6 @@ async fn copy(done: &mut Transfer<'_>, left: &Left, job: &Job<'_>) -> Result<(),
     let take = async |event| {
         match event {
             Event::Batch(batch) => job.patiently(copy_batch(batch, done, job)).await?,
-            Event::FilterEnd(_) => {}
             Event::Abandoned => job.patiently(done.writer.abandon_key()).await?,
         }
         job.bar
@@ -513,7 +501,6 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
         impatient: job.impatient.clone(),
         route: job.route.clone(),
         leased: OnceCell::new(),
-        has_moves: job.has_moves.clone(),
         bar: ProgressBar::hidden(),
         ..*job
     };

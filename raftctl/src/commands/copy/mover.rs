@@ -1,14 +1,9 @@
 //! Plans the moves of `raftctl mv`, and reads a key again if another client has changed it.
 //!
-//! The cluster renames each key, so its contents need not be read. Before feature level 5, it can do so only within a
-//! namespace. The writer then [carries](Action::Carry) the contents over.
+//! The cluster renames each key, so its contents need not be read.
 
 use bytes::Bytes;
-use common::{
-    Error,
-    protocol::Feature,
-    types::{KeyName, Revision, WatchTarget},
-};
+use common::types::{KeyName, Revision, WatchTarget};
 
 use super::{
     Job,
@@ -43,24 +38,12 @@ pub(super) struct Mover<'a, 'w> {
 impl Mover<'_, '_> {
     /// Moves all keys.
     pub(super) async fn run(&mut self) -> Result<(), Failure> {
-        let result = self.move_all().await;
-
-        // An older cluster has refused the first batch, so read the keys again, now with their contents.
-        let is_refused = matches!(result, Err(Failure::Api(Error::UpgradeRequired { .. })));
-        if is_refused && !self.writer.has(Feature::Moves) && self.job.has_moves.replace(false) {
-            self.left.clear();
-            return self.move_all().await;
-        }
-        result
-    }
-
-    async fn move_all(&mut self) -> Result<(), Failure> {
         let (job, left) = (self.job, self.left);
         let take = async |event| {
             self.take(event).await?;
             self.read_again().await
         };
-        source::read(job, &[job.route.source()], job.is_rename(), left, take)
+        source::read(job, &[job.route.source()], true, left, take)
             .await
             .map(drop)
     }
@@ -75,7 +58,7 @@ impl Mover<'_, '_> {
             self.changed.sort();
             let keys = Vec::from_iter(self.changed.drain(..).map(WatchTarget::Key));
             let take = async |event| self.take(event).await;
-            source::read(job, &keys, job.is_rename(), left, take).await?;
+            source::read(job, &keys, true, left, take).await?;
         }
 
         for key in self.changed.drain(..) {
@@ -86,10 +69,8 @@ impl Mover<'_, '_> {
 
     async fn take(&mut self, event: Event) -> Result<(), Failure> {
         let job = self.job;
-        match event {
-            Event::Batch(batch) => job.patiently(self.move_batch(batch)).await?,
-            Event::FilterEnd(item) => job.patiently(self.move_batch(vec![*item])).await?,
-            Event::Abandoned => job.patiently(self.writer.abandon_key()).await?,
+        if let Event::Batch(batch) = event {
+            job.patiently(self.move_batch(batch)).await?;
         }
 
         job.bar
@@ -127,7 +108,6 @@ impl Mover<'_, '_> {
         }
 
         match report.error.clone() {
-            Some(error @ Error::UpgradeRequired { .. }) => Err(error.into()),
             Some(error) => Err(Unit::Key.refused(&report.failed(), error)),
             None => Ok(()),
         }
@@ -136,10 +116,7 @@ impl Mover<'_, '_> {
     fn change(&self, item: Item) -> Change {
         let route = &self.job.route;
         let source = KeyName::new(&route.from.namespace, route.old_key(&item.key));
-        let action = match self.job.is_rename() {
-            true => Action::Rename(source),
-            false => Action::Carry(source),
-        };
+        let action = Action::Rename(source);
 
         let guard = match self.job.args.on_conflict {
             OnConflict::Overwrite => Guard::NotAfter(self.began),

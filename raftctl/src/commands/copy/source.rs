@@ -29,8 +29,6 @@ const MOVED_KEYS: usize = 1000;
 pub(super) enum Event {
     /// Keys that fit into a transaction, or one part of a collection or Bloom filter.
     Batch(Vec<Item>),
-    /// All blocks of this Bloom filter have come.
-    FilterEnd(Box<Item>),
     /// The parts of a collection end early. It comes again if it still exists.
     Abandoned,
 }
@@ -59,11 +57,6 @@ impl Left {
         let (count, tally) = &mut *self.all.borrow_mut();
         *count += 1;
         tally.add(reason, &text);
-    }
-
-    /// Forgets the keys, because the source is read again.
-    pub(super) fn clear(&self) {
-        self.all.take();
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -200,7 +193,6 @@ impl Source<'_> {
     fn item(&self, entry: &Entry) -> Item {
         let origin = Origin {
             create_revision: entry.create_revision,
-            revision: entry.revision,
             size: entry.size,
             has_parts: has_parts(entry),
         };
@@ -336,10 +328,6 @@ impl Receiver for Source<'_> {
         }
         if let Some(last) = self.parts.take().and_then(Parts::into_last) {
             self.push(last);
-        }
-        if !self.keys_only && entry.bloom.is_some() {
-            self.end_batch();
-            self.ready.push(Event::FilterEnd(self.item(entry).into()));
         }
         self.keys += 1;
         self.seen.leased += u64::from(entry.lease.is_some());

@@ -201,9 +201,7 @@ fn future_revision(since: Revision, now: Revision) -> Failure {
 fn unknown(key: &[u8], since: Revision, error: Error, edit: &str) -> Failure {
     // A retry does not help against these errors, so suggest the command `edit` instead.
     let hint = match error {
-        Error::NoHistory { .. }
-        | Error::RevisionUnavailable { .. }
-        | Error::UpgradeRequired { .. } => {
+        Error::NoHistory { .. } | Error::RevisionUnavailable { .. } => {
             Some(format!("`{edit}` adds keys without the history").into())
         }
         _ => None,

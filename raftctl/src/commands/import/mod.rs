@@ -206,7 +206,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         etcd: etcd::created(&args.namespace, &impatient).await?,
         prefix: args.prefix.clone().unwrap_or_default(),
         is_replaced: args.replace,
-        // Released command lines store no further keys.
+        // A plain import stores only the keys of its source.
         records_names: args.replace || args.prefix.is_some(),
         wants_strings: args.strings,
         leases: leases.unwrap_or_default().into(),

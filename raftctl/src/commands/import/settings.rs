@@ -7,7 +7,7 @@ use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode,
     json::export::Settings,
-    protocol::{Configure, Description, EvictionPolicy, SetNotifications},
+    protocol::{Configure, Description, SetNotifications},
     types::{Change, SetNamespace},
 };
 
@@ -60,11 +60,7 @@ pub(super) async fn preview(
         return Ok(());
     }
     let creation = without_quotas(name, settings);
-    match client.preview_settings(&creation).await {
-        // An older cluster has no dry run.
-        Ok(_) | Err(Error::UpgradeRequired { .. }) => {}
-        Err(error) => return Err(refused(error)),
-    }
+    client.preview_settings(&creation).await.map_err(refused)?;
     let settings = listed(settings);
     let text = format!("the import would create namespace {name:?} with {settings}");
     invocation.output.note(&text);
@@ -183,8 +179,6 @@ fn without_quotas(name: &str, settings: &Settings) -> Configure {
             default_ttl: all.limits.default_ttl,
             ..SetNamespace::default()
         },
-        // A cluster without policies refuses even this one.
-        evict_policy: all.evict_policy.filter(|it| *it != EvictionPolicy::AllKeys),
         ..all
     }
 }

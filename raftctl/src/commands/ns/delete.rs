@@ -128,7 +128,7 @@ async fn confirm(
 fn tell(cover: &Cover, name: &str, deleted: Option<Revision>, invocation: &Invocation) {
     let (output, text) = (&invocation.output, cover.describe(name, deleted));
     match cover {
-        // Released scripts compare all output of a cluster without schedules.
+        // A script that runs at a cluster without schedules would get this warning each time.
         Cover::NoSchedule if !invocation.prompt.is_interactive() => {}
         Cover::Found(_, _, Some(_)) => output.remark(&text),
         _ => output.caution(&text),

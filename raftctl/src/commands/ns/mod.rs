@@ -9,7 +9,6 @@ use std::{collections::HashMap, time::Duration};
 
 use bytesize::ByteSize;
 use common::{
-    Error,
     json::time::parse_ttl,
     protocol::{CacheInfo, Description, EvictionPolicy, Recipient},
     types::{Change, ListNamespaces, NamespaceInfo},
@@ -245,7 +244,6 @@ async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
     let namespaces = client.read(ListNamespaces, consistency).await?;
     let histories = match client.describe_histories(None, consistency).await {
         Ok(all) => Some(all),
-        Err(Error::UpgradeRequired { .. }) => Some(Vec::new()),
         // The namespaces are known by now.
         Err(error) => {
             invocation

@@ -55,10 +55,8 @@ impl Undo<'_> {
         };
 
         if is_dry_run {
-            let mut record = report::record(namespace, effects, true);
-            if !plan.is_basic {
-                record = record.with_json(&Undone::of_preview(namespace, preview));
-            }
+            let json = Undone::of_preview(namespace, preview);
+            let record = report::record(namespace, effects, true).with_json(&json);
             output.print_as(&record, || text(output.style()))?;
             output.flush()?;
         } else if !is_json {

@@ -8,7 +8,6 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error,
-    client::Namespace,
     types::{DeletePreview, Irreversible},
 };
 use tokio::time::timeout;
@@ -47,27 +46,9 @@ pub(crate) async fn preview(
     };
     let count = async |client: Client| {
         let space = client.namespace(namespace);
-        match space.preview_delete_prefix(prefix.clone()).await {
-            Err(Error::UpgradeRequired { .. }) => preview_before_upgrade(&space, prefix).await,
-            preview => preview,
-        }
+        space.preview_delete_prefix(prefix.clone()).await
     };
     invocation.scan(client, "counting the keys", count).await
-}
-
-async fn preview_before_upgrade(space: &Namespace, prefix: &Bytes) -> Result<DeletePreview, Error> {
-    let found = space.count(prefix.clone()).reply().await?;
-    let mut preview = DeletePreview::default();
-    (preview.keys, preview.revision) = (found.count, found.revision);
-    // Describing the history would need rights beyond the prefix.
-    let latest = space
-        .history(prefix.clone())
-        .revision(found.revision)
-        .limit(1);
-    if let Err(Error::NoHistory { .. } | Error::UpgradeRequired { .. }) = latest.await {
-        preview.irreversible = Some(Irreversible::NoHistory);
-    }
-    Ok(preview)
 }
 
 /// Warns if a delete cannot be undone. Returns the preview, unless it has failed or `--quiet` needs none.

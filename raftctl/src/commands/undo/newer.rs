@@ -79,10 +79,6 @@ impl Undo<'_> {
                 );
                 keys
             }
-            Err(Error::UpgradeRequired { .. }) => {
-                hint += &self.copy_from_before(undone, invocation);
-                return failure.with_other_hint(&hint);
-            }
             Err(_) => return failure.with_other_hint(&hint),
         };
 
@@ -132,20 +128,6 @@ impl Undo<'_> {
             hint += &format!("; --to {before} instead of --revision also discards later changes");
         }
         hint
-    }
-
-    /// Returns the advice for a cluster whose upgrade is not finished.
-    fn copy_from_before(&self, undone: Revision, invocation: &Invocation) -> String {
-        if self.scope.is_key() {
-            return String::new();
-        }
-        let (program, name) = (invocation.program(), word(self.scope.namespace));
-        let before = format!("--revision {}", undone.saturating_sub(1));
-        let export = self.scope.command(program, "export", &before);
-        format!(
-            "\nthis brings back only the keys that are missing now, unless a collection has changed:\n  \
-             {export} | {program} import {name} --on-conflict skip"
-        )
     }
 
     /// Notes how the keys that this undo has skipped can still come back.

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     types::{
-        Consistency, DEFAULT_HISTORY_BYTES, Grant, HistoryInfo, KeyName, MoveObstacle, Moved,
-        Revision, Sender, UndoNote, UndoPreview, WatchTarget, WhoAmI,
+        Consistency, Grant, KeyName, MoveObstacle, Moved, Revision, Sender, UndoNote, UndoPreview,
+        WatchTarget, WhoAmI,
     },
 };
 use tokio::time::{sleep, timeout};
@@ -268,7 +268,6 @@ impl<'a> Written<'a> {
                 Ok((preview, steps)) => judge(&preview, self.extent, steps, program),
                 Err(Error::RevisionUnavailable { .. }) => Some(Offer::Warning(not_kept)),
                 Err(Error::NoHistory { .. }) => Some(Offer::NoHistory),
-                Err(Error::UpgradeRequired { .. }) => None,
                 Err(error) => {
                     let cause = Failure::from(error).cause();
                     Some(Offer::Warning(format!(
@@ -298,7 +297,6 @@ impl<'a> Written<'a> {
             }
             Err(Error::RevisionUnavailable { .. }) => not_kept,
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
-            Err(Error::UpgradeRequired { .. }) => return None,
             Err(Error::UndoConflict { later, .. }) => {
                 format!("this cannot be undone as a whole: revision {later} changed a key again")
             }
@@ -415,16 +413,12 @@ impl<'a> Written<'a> {
 
     /// Waits while the history is about to drop the first change. A preview would still find it.
     async fn trimmed(&self, client: &Client) {
-        // A cluster that does not tell its reach may drop anything while the history exceeds its size.
-        let is_doomed = |history: &HistoryInfo| match history.reach {
-            Some(reach) => reach.oldest >= self.first,
-            None => history.bytes > history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES),
-        };
-
         let space = client.namespace(self.namespace);
         while let Ok(Some(history)) = space.describe_history().await
             && history.oldest < self.first
-            && is_doomed(&history)
+            && history
+                .reach
+                .is_some_and(|reach| reach.oldest >= self.first)
         {
             sleep(PROGRESS).await;
         }

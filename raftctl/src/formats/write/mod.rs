@@ -1,7 +1,7 @@
 //! Writes keys as configuration for other programs.
 //!
 //! Each format is a function of keys and values. It never changes a value: it skips or refuses a key that it cannot
-//! hold, and says why. The formats of release 0.2 skip, because scripts rely on that. All others refuse.
+//! hold, and says why.
 
 pub(crate) mod csv;
 pub(crate) mod dialect;

@@ -36,9 +36,6 @@ pub(crate) enum Action {
     Keep,
     /// The cluster gives the key with this name its new one. It takes whatever the key has by then.
     Rename(KeyName),
-    /// The writer stores the contents, and deletes the key with this name unless that has changed since it was read.
-    /// Before feature level 5, only this moves a key to another namespace.
-    Carry(KeyName),
 }
 
 /// The condition on a key in the destination. A missing key has revision 0.
@@ -94,19 +91,9 @@ impl Change {
     /// Returns the old name of a key that moves.
     pub(super) fn source(&self) -> Option<&KeyName> {
         match &self.action {
-            Action::Rename(source) | Action::Carry(source) => Some(source),
+            Action::Rename(source) => Some(source),
             Action::Write | Action::Delete | Action::Keep => None,
         }
-    }
-
-    /// Returns the revision that the old name must still have.
-    pub(super) fn source_revision(&self) -> Option<Revision> {
-        let origin = self.item.origin.filter(|_| self.is_carried());
-        origin.map(|origin| origin.revision)
-    }
-
-    pub(super) fn is_carried(&self) -> bool {
-        matches!(self.action, Action::Carry(_))
     }
 
     /// Returns whether the key is a collection or a Bloom filter.
@@ -144,7 +131,7 @@ pub(crate) enum Outcome {
     },
     /// Another client has deleted the key that should move.
     SourceGone,
-    /// Another client has changed it since it was read.
+    /// Another client has kept the key from moving for a moment, so another attempt may succeed.
     SourceChanged,
     /// The cluster refuses the key for its size, and the rules skip it.
     TooLarge(Error),

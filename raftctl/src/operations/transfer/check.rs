@@ -206,10 +206,8 @@ impl<'a> Check<'a> {
         while !found.is_empty() {
             let get = |item: &Item| Step::GetType(Get::new(self.namespace(), item.key.clone()));
             let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
-            let results = match self.client.ask(steps, Consistency::Linearizable).await {
-                Err(Error::UpgradeRequired { .. }) => return Ok(()),
-                reply => reply?.results,
-            };
+            let reply = self.client.ask(steps, Consistency::Linearizable).await?;
+            let results = reply.results;
             let answered = found.drain(..results.len().clamp(1, found.len()));
             for ((_, stored), result) in answered.zip(results) {
                 if let StepResult::Type(value_type) = result {

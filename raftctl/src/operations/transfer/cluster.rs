@@ -1,4 +1,4 @@
-//! Sends one transaction, as the command that the most releases accept.
+//! Sends one transaction, as the simplest command that can express it.
 
 use std::sync::Arc;
 
@@ -171,7 +171,7 @@ impl Committed {
         Self { revision, results }
     }
 
-    /// Returns the error of each step that has changed nothing. Before feature level 2, a quota may refuse single steps.
+    /// Returns the error of each step that has changed nothing.
     pub(super) fn refusals(&self) -> impl Iterator<Item = Error> {
         self.results.iter().filter_map(|result| match result {
             StepResult::Rejected(rejection) => Some(rejection.clone().into()),

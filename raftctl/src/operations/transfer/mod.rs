@@ -1,8 +1,8 @@
 //! The one writer of `import`, `cp`, `mv` and `edit`.
 //!
 //! A command turns its source into [`Change`]s, and prints the [`Report`]. The [`Writer`] does the rest: it forms
-//! transactions, splits those that are too large, loads large keys into drafts, and adapts to an older cluster. Its
-//! [`Progress`] says what is stored and what is in doubt, even if the command stops waiting.
+//! transactions, splits those that are too large, and loads large collections into drafts. Its [`Progress`] says
+//! what is stored and what is in doubt, even if the command stops waiting.
 //!
 //! | file | job |
 //! | --- | --- |

@@ -1,7 +1,7 @@
 //! The keys that take several writes: large collections, and Bloom filters.
 //!
 //! The parts of a collection go to a *draft*: a key with another name, which expires if the command is killed. One
-//! transaction then gives the draft the real name. A key that is carried and fits into no transaction goes the same way.
+//! transaction then gives the draft the real name.
 //!
 //! A Bloom filter only gains bits. So it is written under its own name, and a second import completes it.
 
@@ -63,14 +63,10 @@ impl Draft {
 impl<C: Cluster> Writer<'_, C> {
     /// Returns whether a change is one of several writes of its key.
     pub(super) fn needs_parts(&self, change: &Change) -> bool {
-        let Some(part) = &change.item.collection else {
-            // A carried filter ends with an item that has no contents.
-            return change.item.filter.is_some() || (change.is_carried() && change.has_parts());
-        };
-
-        // A step that fails by itself must not share a transaction with the delete of its source.
-        let may_fail_alone = !part.can_join() || !self.builder().has_atomic_runs();
-        !part.is_whole() || (change.is_carried() && may_fail_alone)
+        match &change.item.collection {
+            Some(part) => !part.is_whole(),
+            None => change.item.filter.is_some(),
+        }
     }
 
     pub(super) fn has_draft(&self) -> bool {
@@ -162,13 +158,13 @@ impl<C: Cluster> Writer<'_, C> {
         }
 
         match &item.filter {
-            Some(part) if !change.is_carried() => self.write_filter(change, part, rules).await,
-            _ => self.write_to_draft(change).await,
+            Some(part) => self.write_filter(change, part, rules).await,
+            None => self.write_to_draft(change).await,
         }
     }
 
     /// Adds a part to the draft of its key, and gives that its real name after the last part.
-    pub(super) async fn write_to_draft(&mut self, change: &Change) -> Result<Attempt, Error> {
+    async fn write_to_draft(&mut self, change: &Change) -> Result<Attempt, Error> {
         let item = &change.item;
         if !self.has_draft() {
             // The last transaction would find a conflict, too, but only after all parts were sent.
@@ -182,21 +178,18 @@ impl<C: Cluster> Writer<'_, C> {
         }
         let mut draft = self.draft().cloned().expect("the draft was just started");
 
-        let ends_filter = change.has_parts() && !item.is_part();
-        if !ends_filter {
-            let added = self.add_to_draft(change, &draft).await;
+        let added = self.add_to_draft(change, &draft).await;
 
-            // A draft whose first write was refused does not exist.
-            let is_refused = added
-                .as_ref()
-                .is_err_and(|error| !matches!(error, Error::OutcomeUnknown { .. }));
-            self.unfinished
-                .take_if(|_| is_refused && draft.revision == 0);
+        // A draft whose first write was refused does not exist.
+        let is_refused = added
+            .as_ref()
+            .is_err_and(|error| !matches!(error, Error::OutcomeUnknown { .. }));
+        self.unfinished
+            .take_if(|_| is_refused && draft.revision == 0);
 
-            draft.revision = added?;
-            self.progress.first_draft.get_or_insert(draft.revision);
-            self.enter(change, Stage::Draft(draft.clone()));
-        }
+        draft.revision = added?;
+        self.progress.first_draft.get_or_insert(draft.revision);
+        self.enter(change, Stage::Draft(draft.clone()));
 
         match is_last(item) {
             true => self.publish(change, &draft).await,
@@ -221,17 +214,6 @@ impl<C: Cluster> Writer<'_, C> {
         };
         if !self.destination.is_etcd {
             (item.lifetime, item.read_at) = (Lifetime::Ttl(DRAFT_TTL), None);
-        }
-
-        if let Some(part) = &item.filter {
-            // A draft that is gone must not begin again with some of the blocks.
-            let condition = (draft.revision > 0).then_some(Condition::Present);
-            let reply = self
-                .cluster
-                .load_filter(self.load_of(&item, part, condition))
-                .await?;
-            self.progress.created_namespace |= reply.namespace_created;
-            return Ok(reply.revision);
         }
 
         let transaction = self.builder().to_draft(&item, draft.revision == 0);

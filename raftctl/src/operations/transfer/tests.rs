@@ -8,10 +8,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Answer, Fault, Feature, Mutation, Step, StepResult, TypedPut},
+    protocol::{Answer, Fault, Mutation, Step, StepResult, TypedPut},
     types::{
-        CollectionKind, Condition, Element, Entry, FeatureLevel, Get, KeyName, LoadFilter,
-        Operator, PutReply, Revision, Target,
+        CollectionKind, Condition, Element, Entry, Get, KeyName, LoadFilter, Operator, PutReply,
+        Revision, Target,
     },
 };
 
@@ -45,7 +45,6 @@ enum Mishap {
 
 struct Fake {
     keys: RefCell<Keys>,
-    level: FeatureLevel,
     /// The number of requests so far. It is also the revision.
     requests: Cell<u64>,
     mishap: Option<(u64, Mishap)>,
@@ -56,13 +55,12 @@ fn path(namespace: &str, key: &[u8]) -> String {
 }
 
 impl Fake {
-    fn new(level: FeatureLevel, keys: &[(&str, usize)]) -> Self {
+    fn new(keys: &[(&str, usize)]) -> Self {
         let keys = keys
             .iter()
             .map(|(key, length)| ((*key).to_owned(), (1, *length)));
         Self {
             keys: RefCell::new(keys.collect()),
-            level,
             requests: Cell::new(1),
             mishap: None,
         }
@@ -99,12 +97,6 @@ impl Fake {
     }
 
     fn check_limits(&self, steps: &[Step]) -> Result<(), Error> {
-        if steps.iter().any(|step| step.since().level > self.level) {
-            return Err(Error::UpgradeRequired {
-                reason: String::new(),
-            });
-        }
-
         let is_large = |step: &Step| matches!(step, Step::Put(put) if put.value.len() > MAX_VALUE);
         let writes = steps.iter().filter(|step| !step.only_reads()).count();
         match writes > MAX_WRITES || steps.iter().any(is_large) {
@@ -246,7 +238,6 @@ fn items(key: &'static str, length: usize) -> Vec<Item> {
     let has_parts = key.starts_with(char::is_uppercase);
     let origin = Origin {
         create_revision: 1,
-        revision: 1,
         size: length as u64,
         has_parts,
     };
@@ -272,7 +263,6 @@ fn items(key: &'static str, length: usize) -> Vec<Item> {
 enum Way {
     Copy,
     Rename,
-    Carry,
 }
 
 /// Returns the changes that take the source from the namespace `old` to `new`.
@@ -282,7 +272,6 @@ fn changes(way: Way) -> Vec<Change> {
         let (source, mut items) = (KeyName::new("old", key), items(key, length));
         let action = match way {
             Way::Copy => Action::Write,
-            Way::Carry => Action::Carry(source),
             Way::Rename => {
                 items = vec![Item {
                     origin: items[0].origin,
@@ -301,10 +290,10 @@ fn changes(way: Way) -> Vec<Change> {
 }
 
 /// Returns a cluster with the source, and with these keys.
-fn cluster(level: FeatureLevel, others: &[(&str, usize)]) -> Fake {
+fn cluster(others: &[(&str, usize)]) -> Fake {
     let source = SOURCE.map(|(key, length)| (format!("old/{key}"), length));
     let source = source.iter().map(|(key, length)| (key.as_str(), *length));
-    Fake::new(level, &Vec::from_iter(source.chain(others.iter().copied())))
+    Fake::new(&Vec::from_iter(source.chain(others.iter().copied())))
 }
 
 const SKIP: Rules = Rules {
@@ -326,17 +315,14 @@ fn keys_with(report: &Report, is_wanted: impl Fn(&Outcome) -> bool) -> String {
 }
 
 /// Runs a transfer with a mishap, and checks the promises of the writer. Returns the number of its requests.
-async fn survives(way: Way, level: FeatureLevel, mishap: Option<(u64, Mishap)>) -> u64 {
+async fn survives(way: Way, mishap: Option<(u64, Mishap)>) -> u64 {
     let cluster = Fake {
         mishap,
-        ..cluster(level, &[("new/d", 7)])
+        ..cluster(&[("new/d", 7)])
     };
     let mut writer = Writer::new(&cluster, Destination::new("new"));
     let report = writer.write(changes(way), SKIP).await;
-    let (requests, case) = (
-        cluster.requests.get(),
-        format!("{way:?} at level {level}, {mishap:?}"),
-    );
+    let (requests, case) = (cluster.requests.get(), format!("{way:?}, {mishap:?}"));
 
     // Each change has an outcome, and the progress agrees with those.
     let done = keys_with(&report, |outcome| *outcome == Outcome::Done);
@@ -381,14 +367,8 @@ async fn survives(way: Way, level: FeatureLevel, mishap: Option<(u64, Mishap)>) 
 
 #[tokio::test]
 async fn each_key_arrives_whole_or_is_named_whichever_request_fails() {
-    for (way, level) in [
-        (Way::Copy, 5),
-        (Way::Copy, 1),
-        (Way::Rename, 5),
-        (Way::Carry, 4),
-        (Way::Carry, 1),
-    ] {
-        let requests = survives(way, level, None).await;
+    for way in [Way::Copy, Way::Rename] {
+        let requests = survives(way, None).await;
         for at in 2..=requests {
             for mishap in [
                 Mishap::Refused,
@@ -396,7 +376,7 @@ async fn each_key_arrives_whole_or_is_named_whichever_request_fails() {
                 Mishap::Unconfirmed,
                 Mishap::Eviction,
             ] {
-                survives(way, level, Some((at, mishap))).await;
+                survives(way, Some((at, mishap))).await;
             }
         }
     }
@@ -404,7 +384,7 @@ async fn each_key_arrives_whole_or_is_named_whichever_request_fails() {
 
 #[tokio::test]
 async fn a_conflict_stops_before_its_transaction() {
-    let cluster = cluster(5, &[("new/e", 7)]);
+    let cluster = cluster(&[("new/e", 7)]);
     let mut writer = Writer::new(&cluster, Destination::new("new"));
     let report = writer.write(changes(Way::Copy), Rules::default()).await;
 
@@ -427,36 +407,27 @@ async fn a_conflict_stops_before_its_transaction() {
 }
 
 #[tokio::test]
-async fn a_key_that_another_client_has_changed_stays_in_its_source() {
-    let cluster = cluster(4, &[]);
-    cluster
-        .keys
-        .borrow_mut()
-        .extend(["old/b", "old/G"].map(|key| (key.to_owned(), (99, 1))));
+async fn a_key_that_another_client_has_deleted_stops_no_other_move() {
+    let cluster = cluster(&[]);
     cluster.keys.borrow_mut().remove("old/h");
 
     let mut writer = Writer::new(&cluster, Destination::new("new"));
-    let report = writer.write(changes(Way::Carry), Rules::default()).await;
+    let report = writer.write(changes(Way::Rename), Rules::default()).await;
 
-    assert_eq!(
-        keys_with(&report, |outcome| *outcome == Outcome::SourceChanged),
-        "bG"
-    );
     assert_eq!(
         keys_with(&report, |outcome| *outcome == Outcome::SourceGone),
         "h"
     );
     assert_eq!(
         keys_with(&report, |outcome| *outcome == Outcome::Done),
-        "aCdeFi"
+        "abCdeFGi"
     );
-    assert!(cluster.length("old/G") == Some(1) && !cluster.has_draft());
 }
 
 #[tokio::test]
 async fn a_key_that_is_too_large_is_skipped_only_on_request() {
     for (skips_too_large, expected) in [(false, "a"), (true, "ac")] {
-        let cluster = Fake::new(5, &[]);
+        let cluster = Fake::new(&[]);
         let all = [("a", 1), ("b", MAX_VALUE + 1), ("c", 1)]
             .into_iter()
             .flat_map(|(key, length)| items(key, length));
@@ -491,18 +462,8 @@ async fn a_key_that_is_too_large_is_skipped_only_on_request() {
 }
 
 #[tokio::test]
-async fn an_old_cluster_moves_nothing_to_another_namespace() {
-    let cluster = cluster(4, &[]);
-    let mut writer = Writer::new(&cluster, Destination::new("new"));
-    let report = writer.write(changes(Way::Rename), Rules::default()).await;
-
-    assert!(matches!(report.error, Some(Error::UpgradeRequired { .. })));
-    assert!(!writer.has(Feature::Moves) && !writer.has_written());
-}
-
-#[tokio::test]
 async fn a_rehearsal_gets_the_error_of_the_real_write_and_stores_nothing() {
-    let cluster = Fake::new(5, &[]);
+    let cluster = Fake::new(&[]);
     let mut writer = Writer::new(&cluster, Destination::new("new"));
 
     for (key, length, fits) in [
@@ -530,7 +491,6 @@ fn a_ttl_runs_while_its_key_is_on_its_way() {
         };
         let builder = super::transaction::Builder {
             destination: &Destination::new("new"),
-            level: Feature::LATEST.level(),
         };
         let transaction = builder.whole(&[Change::write(item, OnConflict::Overwrite)]);
         match &transaction.steps[..] {

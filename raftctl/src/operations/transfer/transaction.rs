@@ -1,51 +1,31 @@
 //! Turns changes into the comparisons and the steps of a transaction. Nothing here sends a request.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, MoveKey, Mutation, OnCollection, Step, TypedPut},
+    protocol::{MoveKey, Mutation, OnCollection, Step, TypedPut},
     types::{
-        Comparison, Condition, Delete, Entry, FeatureLevel, Get, KeyName, Lifetime, Operator, Put,
-        Rename, Revision, Target, Touch, TouchWhen,
+        Comparison, Condition, Delete, Get, KeyName, Lifetime, Operator, Put, Rename, Revision,
+        Target, Touch, TouchWhen,
     },
 };
 
 use super::{
-    change::{Action, Change, Guard, lifetime_of},
+    change::{Action, Change, Guard},
     cluster::{Destination, Transaction},
     parts::Draft,
 };
 use crate::formats::{CollectionPart, Item};
 
-/// A carried key gets a new TTL if the one that was read is off by more.
-const TTL_TOLERANCE: Duration = Duration::from_millis(500);
-
-/// A larger value may not fit into the reply to a transaction.
-const MAX_RETURNED_BYTES: usize = 4 << 20;
-
-/// Builds the transactions for a namespace in a cluster of some feature level.
+/// Builds the transactions for a namespace.
 #[derive(Clone, Copy)]
 pub(super) struct Builder<'a> {
     pub(super) destination: &'a Destination,
-    pub(super) level: FeatureLevel,
 }
 
 impl Builder<'_> {
-    /// Returns whether a quota refuses a whole run. Before that, it could refuse a write and let a delete happen.
-    pub(super) fn has_atomic_runs(self) -> bool {
-        Feature::NetEffects.at_level(self.level)
-    }
-
     /// Returns the transaction for changes that each have their whole key.
     pub(super) fn whole(self, changes: &[Change]) -> Transaction {
         let mut transaction = Transaction::default();
-        let carries = changes.iter().any(Change::is_carried);
-        if carries && self.has_atomic_runs() {
-            transaction
-                .steps
-                .extend(changes.iter().filter_map(read_source));
-        }
 
         // The deletes come first, so that they make room.
         transaction.steps.extend(self.deletes(changes));
@@ -58,28 +38,16 @@ impl Builder<'_> {
             transaction.compare.extend(source_guard(change));
             transaction.steps.extend(self.step(change, condition));
         }
-
-        // Only a cluster whose runs are atomic knows this read. So an older one refuses the whole transaction.
-        let joins = changes.len() > 1 && changes.iter().any(|change| change.item.is_part());
-        if let Some(first) = changes.first().filter(|_| joins || carries)
-            && self.has_atomic_runs()
-        {
-            transaction
-                .steps
-                .push(Step::GetType(self.get(&first.item.key)));
-        }
         transaction
     }
 
-    /// Returns the transaction that adds an item to a draft. It `is_first` if the draft is new.
+    /// Returns the transaction that adds the elements of an item to a draft. It `is_first` if the draft is new.
     pub(super) fn to_draft(self, item: &Item, is_first: bool) -> Transaction {
-        let step = match &item.collection {
-            Some(part) => self.load(item, part, is_first),
-            None => self.put(item, None),
-        };
+        let parts = item.collection.iter();
+        let steps = parts.map(|part| self.load(item, part, is_first));
         Transaction {
             compare: Vec::new(),
-            steps: vec![step],
+            steps: steps.collect(),
         }
     }
 
@@ -87,10 +55,8 @@ impl Builder<'_> {
     pub(super) fn publish(self, change: &Change, draft: &Draft) -> Transaction {
         let mut compare = vec![self.has_revision(&draft.name, draft.revision)];
         compare.extend(self.guard(change));
-        compare.extend(source_guard(change));
 
-        let mut steps = Vec::from_iter(read_source(change));
-        steps.extend(self.deletes(std::slice::from_ref(change)));
+        let mut steps = Vec::new();
         if !self.destination.is_etcd {
             steps.push(self.touch(&draft.name, change.item.lifetime_now()));
         }
@@ -107,41 +73,13 @@ impl Builder<'_> {
         }
     }
 
-    /// Returns the transaction that gives a carried key the TTL that its original had at the end, if it has another. A new
-    /// TTL is no new revision, so no comparison has seen it.
-    pub(super) fn correct_ttl(
-        self,
-        item: &Item,
-        original: &Entry,
-        written: Revision,
-    ) -> Option<Transaction> {
-        let actual = lifetime_of(original);
-        let is_right = match (item.lifetime_now(), actual) {
-            (Lifetime::Ttl(read), Lifetime::Ttl(ttl)) => read.abs_diff(ttl) <= TTL_TOLERANCE,
-            (read, actual) => read == actual,
-        };
-
-        // A key that was written again has the TTL of that write.
-        (!is_right && !self.destination.is_etcd).then(|| Transaction {
-            compare: vec![self.has_revision(&item.key, written)],
-            steps: vec![self.touch(&item.key, actual)],
-        })
-    }
-
-    /// Returns one step for all deletes. A transaction deletes either in the destination, or in the source of its moves.
+    /// Returns one step for all deletes.
     fn deletes(self, changes: &[Change]) -> Option<Step> {
-        let (mut namespace, mut keys) = (&self.destination.namespace, Vec::new());
-        for change in changes {
-            match &change.action {
-                Action::Delete => keys.push(change.item.key.clone()),
-                Action::Carry(source) => {
-                    namespace = &source.namespace;
-                    keys.push(source.key.clone());
-                }
-                Action::Write | Action::Keep | Action::Rename(_) => {}
-            }
-        }
-        (!keys.is_empty()).then(|| Step::Delete(Delete::new(namespace, keys)))
+        let deleted = changes
+            .iter()
+            .filter(|change| change.action == Action::Delete);
+        let keys = Vec::from_iter(deleted.map(|change| change.item.key.clone()));
+        (!keys.is_empty()).then(|| Step::Delete(Delete::new(&self.destination.namespace, keys)))
     }
 
     fn step(
@@ -152,8 +90,8 @@ impl Builder<'_> {
         match (action, &item.collection) {
             (Action::Delete | Action::Keep, _) => None,
             (Action::Rename(source), _) => Some(self.rename(source, &item.key)),
-            (Action::Write | Action::Carry(_), Some(part)) => Some(self.load(item, part, true)),
-            (Action::Write | Action::Carry(_), None) => Some(self.put(item, condition)),
+            (Action::Write, Some(part)) => Some(self.load(item, part, true)),
+            (Action::Write, None) => Some(self.put(item, condition)),
         }
     }
 
@@ -167,9 +105,7 @@ impl Builder<'_> {
                 item.value.clone(),
             )
         };
-        let value_type = item
-            .value_type
-            .filter(|_| Feature::ValueTypes.at_level(self.level));
+        let value_type = item.value_type;
         TypedPut { put, value_type }.into()
     }
 
@@ -255,11 +191,7 @@ fn condition_for(change: &Change, count: usize) -> Option<Condition> {
 
 /// Returns the condition on the old name of a key that moves.
 fn source_guard(change: &Change) -> Option<Comparison> {
-    let target = match change.source_revision() {
-        Some(revision) => Target::Revision(Operator::Equal, revision),
-        None => Target::Exists(true),
-    };
-    Some(comparison(change.source()?.clone(), target))
+    Some(comparison(change.source()?.clone(), Target::Exists(true)))
 }
 
 /// Returns the read of the old name of a key that moves.
@@ -272,10 +204,4 @@ pub(super) fn get_source(change: &Change) -> Option<Get> {
         get.items.push(Bytes::new());
     }
     Some(get)
-}
-
-/// Returns the step that reads the last TTL of a carried key.
-fn read_source(change: &Change) -> Option<Step> {
-    let is_returned = change.is_carried() && change.item.value_size() <= MAX_RETURNED_BYTES;
-    get_source(change).filter(|_| is_returned).map(Step::Get)
 }

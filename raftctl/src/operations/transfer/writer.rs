@@ -1,29 +1,23 @@
 //! Sends changes, and splits them until each has an outcome.
 
-use std::collections::HashMap;
-
 use common::{
     Client, Error,
-    protocol::{Feature, StepResult},
-    types::{Entry, FeatureLevel, Get, Revision},
+    types::{Entry, Get, Revision},
 };
 
 use super::{
     change::{Action, Change, Guard, Outcome, Report, Rules, is_too_large},
-    cluster::{Cluster, Committed, Destination, Transaction},
+    cluster::{Cluster, Destination, Transaction},
     parts::Unfinished,
     progress::Progress,
     transaction::{Builder, get_source},
 };
-use crate::{formats::Item, output};
+use crate::formats::Item;
 
 /// Writes to one namespace. See [the module](super).
 pub(crate) struct Writer<'a, C = Client> {
     pub(super) cluster: &'a C,
     pub(crate) destination: Destination,
-    /// The highest feature level that the cluster may have. It falls when the cluster refuses a newer step.
-    level: FeatureLevel,
-    has_warned_of_types: bool,
     pub(super) progress: Progress,
     /// The key whose further parts follow.
     pub(super) unfinished: Option<Unfinished>,
@@ -37,8 +31,6 @@ pub(super) enum Attempt {
     Contested,
     /// They need smaller transactions.
     Split,
-    /// The cluster is older than the writer knew, so they need another form.
-    Repeat,
 }
 
 impl<'a, C: Cluster> Writer<'a, C> {
@@ -46,8 +38,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
         Self {
             cluster,
             destination,
-            level: Feature::LATEST.level(),
-            has_warned_of_types: false,
             progress: Progress::default(),
             unfinished: None,
         }
@@ -55,11 +45,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
-    }
-
-    /// Returns whether the cluster has a feature, as far as its replies have shown.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        feature.at_level(self.level)
     }
 
     /// Returns whether the writer may have changed something.
@@ -73,7 +58,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
     pub(super) fn builder(&self) -> Builder<'_> {
         Builder {
             destination: &self.destination,
-            level: self.level,
         }
     }
 
@@ -107,12 +91,8 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
     /// Makes changes of values in one transaction. Returns false if a guard fails.
     pub(crate) async fn write_together(&mut self, changes: &[Change]) -> Result<bool, Error> {
-        loop {
-            match self.send_whole(changes).await? {
-                Attempt::Repeat => {}
-                attempt => return Ok(matches!(attempt, Attempt::Settled(_))),
-            }
-        }
+        let attempt = self.send_whole(changes).await?;
+        Ok(matches!(attempt, Attempt::Settled(_)))
     }
 
     /// Sends the write of an item with a guard that never holds. So the cluster checks it, and stores nothing.
@@ -141,7 +121,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
         match attempt {
             Ok(Attempt::Settled(outcome)) => settle(group, &outcome, rules, report),
-            Ok(Attempt::Repeat) => Some(vec![group]),
             Ok(Attempt::Split) => Some(halves(group)),
             Ok(Attempt::Contested) => self.sort_out(group, rules, report).await,
             Err(error) if is_too_large(&error) => self.shrink(group, error, rules, report).await,
@@ -151,8 +130,7 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
     /// Returns whether a change can share a transaction with others.
     fn may_join(&self, change: &Change) -> bool {
-        let is_possible = self.builder().has_atomic_runs() && !self.destination.is_etcd;
-        !self.needs_parts(change) && (is_possible || !change.item.is_part())
+        !self.needs_parts(change) && !(self.destination.is_etcd && change.item.is_part())
     }
 
     /// Finds a smaller form for a group that is too large, or gives its only key up.
@@ -166,18 +144,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
         let [only] = &group[..] else {
             return Some(halves(group));
         };
-
-        // A value may fit into a put, but not beside the delete of its source.
-        if only.is_carried() && !only.has_parts() {
-            if let Err(error) = self.abandon_key().await {
-                return stop(group, error, report);
-            }
-            return match self.write_to_draft(only).await {
-                Ok(Attempt::Settled(outcome)) => settle(group, &outcome, rules, report),
-                Ok(_) => Some(vec![group]),
-                Err(error) => stop(group, error, report),
-            };
-        }
 
         let exceeds_limit = matches!(error, Error::TooLarge { .. });
         if rules.splits_binary && exceeds_limit && only.item.is_long_binary() {
@@ -214,8 +180,7 @@ impl<'a, C: Cluster> Writer<'a, C> {
         };
 
         // Smaller groups are less likely to meet a busy key. They also find a cause that keeps coming and going.
-        let is_busy = obstacles.iter().all(Option::is_none)
-            || obstacles.contains(&Some(Outcome::SourceChanged));
+        let is_busy = obstacles.iter().all(Option::is_none);
 
         let (mut rest, mut stops) = (Vec::new(), false);
         for (change, obstacle) in group.into_iter().zip(obstacles) {
@@ -257,16 +222,10 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
         // A batch has only moves, or none.
         let sources = Vec::from_iter(group.iter().filter_map(get_source));
-        let revision = |_, found: Option<&Entry>| found.map(|entry| entry.revision);
-        let revisions = self.read_each(sources, revision).await?;
-        for ((change, obstacle), found) in group.iter().zip(&mut obstacles).zip(revisions) {
-            let is_stale = change
-                .source_revision()
-                .is_some_and(|read| Some(read) != found);
-            if found.is_none() {
+        let gone = self.read_each(sources, |_, found| found.is_none()).await?;
+        for (obstacle, is_gone) in obstacles.iter_mut().zip(gone) {
+            if is_gone {
                 *obstacle = Some(Outcome::SourceGone);
-            } else if is_stale {
-                obstacle.get_or_insert(Outcome::SourceChanged);
             }
         }
 
@@ -303,21 +262,8 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
     /// Sends one transaction with changes that each have their whole key.
     async fn send_whole(&mut self, changes: &[Change]) -> Result<Attempt, Error> {
-        self.warn_of_types(changes);
         let transaction = self.builder().whole(changes);
         self.commit(transaction, changes).await
-    }
-
-    fn warn_of_types(&mut self, changes: &[Change]) {
-        let loses_types = !self.has(Feature::ValueTypes)
-            && changes
-                .iter()
-                .any(|change| change.item.value_type.is_some());
-        if loses_types && !std::mem::replace(&mut self.has_warned_of_types, true) {
-            output::warning(
-                "the values are stored without their types, because the cluster's upgrade is not finished",
-            );
-        }
     }
 
     /// Sends the transaction that makes some changes, and counts them.
@@ -326,25 +272,11 @@ impl<'a, C: Cluster> Writer<'a, C> {
         transaction: Transaction,
         changes: &[Change],
     ) -> Result<Attempt, Error> {
-        let needed_level = transaction
-            .steps
-            .iter()
-            .map(|step| step.since().level)
-            .max();
-
         let cluster = self.cluster;
         let destination = self.destination.clone();
         let request = cluster.commit(transaction, &destination);
-        let committed = match self.with_doubt(changes, request).await {
-            Ok(Some(committed)) => committed,
-            Ok(None) => return Ok(Attempt::Contested),
-            Err(error @ Error::UpgradeRequired { .. }) => {
-                // If the writer knew that already, it has no older form.
-                let needed = needed_level.filter(|needed| (1..=self.level).contains(needed));
-                self.level = needed.ok_or(error)? - 1;
-                return Ok(Attempt::Repeat);
-            }
-            Err(error) => return Err(error),
+        let Some(committed) = self.with_doubt(changes, request).await? else {
+            return Ok(Attempt::Contested);
         };
 
         let refused = committed.refusals().count();
@@ -353,8 +285,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
         if let Some(error) = committed.refusals().next() {
             return Err(error);
         }
-
-        self.correct_ttls(changes, &committed).await?;
         Ok(Attempt::Settled(Outcome::Done))
     }
 
@@ -378,42 +308,6 @@ impl<'a, C: Cluster> Writer<'a, C> {
             }
         }
         reply
-    }
-
-    /// Gives carried keys the TTLs that their originals had at the end.
-    async fn correct_ttls(&self, changes: &[Change], committed: &Committed) -> Result<(), Error> {
-        let carried = changes.iter().filter(|change| change.is_carried());
-        let items: HashMap<_, _> = carried
-            .filter_map(|change| Some((&change.source()?.key, &change.item)))
-            .collect();
-
-        let mut corrections = Vec::new();
-        for result in &committed.results {
-            if let StepResult::Entry(Some(original)) = result
-                && let Some(item) = items.get(&original.key)
-            {
-                corrections.extend(
-                    self.builder()
-                        .correct_ttl(item, original, committed.revision),
-                );
-            }
-        }
-        if corrections.is_empty() {
-            return Ok(());
-        }
-
-        // One transaction does it, unless another client has written one of the keys.
-        let mut all = Transaction::default();
-        for Transaction { compare, steps } in corrections.iter().cloned() {
-            all.compare.extend(compare);
-            all.steps.extend(steps);
-        }
-        if self.cluster.commit(all, &self.destination).await?.is_none() {
-            for correction in corrections {
-                self.cluster.commit(correction, &self.destination).await?;
-            }
-        }
-        Ok(())
     }
 }
 

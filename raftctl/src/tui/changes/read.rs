@@ -73,7 +73,7 @@ async fn from_history(
     };
     match read_anywhere(client.clone(), page).await {
         Ok(page) => Ok(Some(page.changes.into_iter().map(|it| it.event).collect())),
-        Err(Error::NoHistory { .. } | Error::UpgradeRequired { .. }) => Ok(None),
+        Err(Error::NoHistory { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }

@@ -178,10 +178,7 @@ impl Selection {
     async fn count(&self, space: &Namespace) -> Result<Census, Error> {
         let entries = self.entries().await?;
         let loss = match self.purpose {
-            Purpose::Delete => match self.preview_delete(space).await {
-                Err(Error::UpgradeRequired { .. }) => None,
-                loss => Some(loss?),
-            },
+            Purpose::Delete => Some(self.preview_delete(space).await?),
             Purpose::Read | Purpose::Write => None,
         };
         let mut keys = loss.as_ref().map_or(entries.len() as u64, |loss| loss.keys);

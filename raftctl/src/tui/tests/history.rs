@@ -244,7 +244,6 @@ fn read_only_shows_the_history_without_an_undo() {
 #[test]
 fn an_empty_list_says_why() {
     let namespace = "sessions".to_owned();
-    let reason = "a member runs an older release".to_owned();
     let forbidden = Error::Forbidden {
         user: "deploy".to_owned(),
         missing: "read:sessions".parse().unwrap(),
@@ -256,7 +255,6 @@ fn an_empty_list_says_why() {
         for (result, text) in [
             (Ok(page(Vec::new())), "has everything since 11:43:19 UTC"),
             (Err(Error::NoHistory { namespace }), "--history 24h"),
-            (Err(Error::UpgradeRequired { reason }), "an older release"),
             (Err(forbidden), "You may not read this history."),
         ] {
             it.changes(result);

@@ -112,7 +112,7 @@ impl Form {
 pub(crate) fn summary(head: &[u8], size: u64, stored: Option<ValueType>) -> (&'static str, String) {
     let valid = head.utf8_chunks().next().map_or("", |it| it.valid());
     let kind = match Type::of_head(head, size, stored).kind {
-        // A cluster of an earlier release sends no values.
+        // The type is unknown if the value was not read.
         _ if head.is_empty() && size > 0 => "",
         kind @ Kind::HyperLogLog => return (kind.name(), "HyperLogLog".to_owned()),
         kind => kind.name(),

@@ -116,7 +116,7 @@ pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
     let mut object = Fields::default();
     for field in fields {
         if let Element::Field(name, value) = field {
-            // Released imports make a collection of a hash with other bytes.
+            // A hash with bytes that are not UTF-8 becomes a collection.
             str::from_utf8(name).and(str::from_utf8(value)).ok()?;
             object.0.insert(name.to_vec(), value.to_vec());
         }

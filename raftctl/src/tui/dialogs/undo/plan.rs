@@ -48,9 +48,7 @@ impl Plan {
     async fn read(client: Client, subject: Subject, changes: Changes) -> Result<Self, Error> {
         let space = for_many_keys(&client).await?.namespace(&subject.namespace);
         let undo = space.undo_of(subject.target.clone());
-        let undo::Plan {
-            changes, preview, ..
-        } = undo::Plan::read(undo, changes).await?;
+        let undo::Plan { changes, preview } = undo::Plan::read(undo, changes).await?;
         let (target, effects) = (&subject.target, &preview.effects);
         let between = |from: Revision, to: Revision| {
             let diff = space.diff_of(target.clone(), from).to(to);
@@ -65,7 +63,7 @@ impl Plan {
             subject,
             changes,
             preview,
-            // An older cluster can undo, but not compare.
+            // The sample only illustrates the plan, so the undo does not depend on it.
             sample: sample.unwrap_or_default(),
         })
     }

@@ -130,9 +130,6 @@ impl History {
                 "The namespace keeps no history.",
                 "`raftctl ns set NAME --history 24h` turns it on.".to_owned(),
             ),
-            (Some(error @ Error::UpgradeRequired { .. }), _) => {
-                ("The cluster needs an upgrade for this.", reason(error))
-            }
             (Some(error @ Error::Forbidden { .. }), _) => (
                 "You may not read this history.",
                 format!("{error}. Press / to type a prefix that you may read."),
