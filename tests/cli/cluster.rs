@@ -37,12 +37,12 @@ async fn status_commands_with_a_single_member() {
     let short = &id[..8];
     assert_eq!(
         lines[0],
-        format!("cluster {short}  leader * n1  term {term}  commit {index}  quorum 1/1  healthy")
+        format!("cluster {short}  leader ★ n1  term {term}  commit {index}  quorum 1/1  healthy")
     );
     let begins = "  NAME  ID  ROLE    TERM  APPLIED  LAG  STORE   VERSION  ADDRESS ";
     assert!(lines[2].starts_with(begins), "{text}");
     let begins =
-        format!("* n1     1  leader  {term:>4}  {index:>7}    0  memory  {VERSION}    {address}  ");
+        format!("★ n1     1  leader  {term:>4}  {index:>7}    0  memory  {VERSION}    {address}  ");
     assert!(
         lines[3].starts_with(&begins) && lines[3].ends_with("  ok"),
         "{text}"

@@ -553,20 +553,16 @@ async fn without_a_terminal_it_suggests_another_command() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_needs_neither_colour_nor_unicode() {
+async fn it_needs_no_colour() {
     let cluster = Cluster::start(&[]).await;
     let kind = Kind {
-        variables: &[("LANG", OsStr::new("C")), ("NO_COLOR", OsStr::new("1"))],
+        variables: &[("NO_COLOR", OsStr::new("1"))],
         ..Kind::default()
     };
     let mut screen = Screen::open(&cluster.endpoints(), &[], &kind);
-    screen.expect("leader * n");
-    for key in ["1", "2", "3", "4", "5", "6", "?"] {
-        screen.press(key);
-        screen.wait("a frame", |screen| screen.text().is_ascii());
-    }
+    screen.expect("leader ★ n");
+    screen.press("?");
     screen.expect("Esc close");
-    assert!(screen.text().is_ascii(), "{}", screen.text());
     assert!(!screen.colored().contains(";5;"), "{}", screen.colored());
     assert!(!screen.colored().contains("8;2;"), "{}", screen.colored());
     close(&mut screen);

@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{CatchUp, Health, Kind, MemberReport, label, used_percent};
 use crate::output::{
-    Record, Style, Tone, Value,
+    Record, Tone, Value,
     text::{escape, grouped, rounded, size},
 };
 
@@ -39,22 +39,16 @@ impl MemberReport {
     }
 
     /// Returns everything that is known about a member.
-    pub(crate) fn record(&self, style: Style) -> Record {
+    pub(crate) fn record(&self) -> Record {
         let member = &self.member;
         let status = self.status();
         let reported = |field: fn(&MemberStatus) -> Value| status.map_or(Value::None, field);
 
-        // The symbol before the name is a cross for an unreachable member, a star for the leader, a full circle for a
-        // healthy member, and an empty circle otherwise. Each has an ASCII form.
-        let symbol = match (self.health, self.leads(), style.unicode) {
-            (Health::Unreachable, _, true) => "\u{2717}",
-            (Health::Unreachable, _, false) => "x",
-            (_, true, true) => "\u{2605}",
-            (_, true, false) => "*",
-            (Health::Ok, _, true) => "\u{25cf}",
-            (Health::Ok, _, false) => "o",
-            (_, _, true) => "\u{25cb}",
-            (_, _, false) => "-",
+        let symbol = match self.health {
+            Health::Unreachable => '✗',
+            _ if self.leads() => '★',
+            Health::Ok => '●',
+            _ => '○',
         };
         let tone = if self.leads() {
             Tone::Accent

@@ -60,7 +60,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
 fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure> {
     let style = output.style();
-    let members = cluster.members.iter().map(|seen| seen.record(style));
+    let members = cluster.members.iter().map(|seen| seen.record());
     let findings = cluster.findings().into_iter();
     let notices = findings.filter(|finding| finding.problem.severity == Severity::Notice);
     let notices: Vec<String> = notices.map(|notice| notice.problem.message).collect();
@@ -76,7 +76,7 @@ fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure
 
 /// Returns the status for people: a line about the cluster, a table of members, and findings.
 fn text(cluster: &Survey, details: bool, style: Style) -> String {
-    let members = cluster.members.iter().map(|seen| seen.record(style));
+    let members = cluster.members.iter().map(|seen| seen.record());
     let members: Vec<Record> = members.collect();
     let table = Table::default().part(&members, style);
     let mut text = format!("{}\n\n{table}", heading(cluster, style));
@@ -106,10 +106,7 @@ fn heading(cluster: &Survey, style: Style) -> String {
             let text = format!("none ({} has no majority)", escape(label(leader)));
             Tone::Bad.paint(&text, style.color)
         }
-        Some(leader) => {
-            let star = if style.unicode { "\u{2605}" } else { "*" };
-            Tone::Accent.paint(&format!("{star} {}", escape(label(leader))), style.color)
-        }
+        Some(leader) => Tone::Accent.paint(&format!("★ {}", escape(label(leader))), style.color),
         None => Tone::Bad.paint("none", style.color),
     };
     let mut quorum = format!("{}/{}", cluster.voters_up, cluster.voters);
@@ -346,16 +343,6 @@ note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once i
             assert!(row.contains("unreachable"), "{width}: {text}");
             assert!(row.chars().count() <= width, "{width}: {text}");
         }
-    }
-
-    #[test]
-    fn without_utf_8_the_symbols_are_ascii() {
-        let style = Style {
-            unicode: false,
-            ..Style::PLAIN
-        };
-        let text = text(&in_trouble(), true, style);
-        assert!(text.is_ascii(), "{text}");
     }
 
     #[test]

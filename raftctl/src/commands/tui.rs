@@ -13,7 +13,7 @@ use super::Invocation;
 use crate::{
     args::{INTERVALS, bytes, duration},
     output::{Failure, command, hint},
-    tui::{self, Settings, Theme},
+    tui::{self, Colors, Settings},
 };
 
 const DETAILS: &str = "\
@@ -68,7 +68,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         endpoints: invocation.endpoints.clone(),
         read_only: args.read_only,
         interval: args.interval,
-        theme: Theme::new(style.color, style.unicode, env::var_os("COLORTERM")),
+        colors: Colors::new(style.color, env::var_os("COLORTERM")),
     };
     let prefix = args.prefix.as_deref().unwrap_or_default();
     let keys = args.namespace.as_deref().map(|name| (name, prefix));

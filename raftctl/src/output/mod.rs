@@ -14,7 +14,6 @@ pub(crate) mod text;
 
 use std::{
     cell::RefCell,
-    env,
     io::{self, BufWriter, IsTerminal, Stdout, Write},
     time::Duration,
 };
@@ -79,8 +78,6 @@ impl Tone {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Style {
     pub(crate) color: bool,
-    /// Whether symbols beyond ASCII can be used.
-    pub(crate) unicode: bool,
     /// The size of the terminal, if stdout is one.
     pub(crate) width: Option<usize>,
     pub(crate) height: Option<usize>,
@@ -90,7 +87,6 @@ impl Style {
     /// Text without colors and of any length.
     pub(crate) const PLAIN: Self = Self {
         color: false,
-        unicode: true,
         width: None,
         height: None,
     };
@@ -161,7 +157,6 @@ impl Output {
         let size = io::stdout().is_terminal().then(|| Term::stdout().size());
         Style {
             color: self.color,
-            unicode: is_utf8_locale(),
             width: size.map(|(_, width)| width.into()),
             height: size.map(|(height, _)| height.into()),
         }
@@ -397,16 +392,4 @@ pub(crate) fn print_json_failure(failure: &Failure) {
 /// Writes in one piece. If stderr is closed, nobody can be told.
 fn to_stderr(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
-}
-
-/// Whether the locale uses UTF-8.
-fn is_utf8_locale() -> bool {
-    let mut variables = ["LC_ALL", "LC_CTYPE", "LANG"]
-        .into_iter()
-        .filter_map(env::var_os);
-    let locale = variables
-        .find(|value| !value.is_empty())
-        .unwrap_or_default();
-    let locale = locale.to_string_lossy().to_ascii_lowercase();
-    locale.contains("utf-8") || locale.contains("utf8")
 }

@@ -44,7 +44,7 @@ use dashboard::{Dashboard, Overlay};
 pub(crate) use event_loop::run;
 pub(crate) use screens::Screen;
 use shared::{Shared, TerminalAction};
-pub(crate) use theme::Theme;
+pub(crate) use theme::Colors;
 
 /// The settings of the command line. Keys change some of them.
 #[derive(Clone, Debug)]
@@ -56,7 +56,7 @@ pub(crate) struct Settings {
     pub(crate) read_only: bool,
     /// How often each member is polled.
     pub(crate) interval: Duration,
-    pub(crate) theme: Theme,
+    pub(crate) colors: Colors,
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! Colours and characters.
+//! Colours.
 //!
-//! Screens draw in the styles below and in Unicode. [`Theme::apply`] translates the finished frame for
-//! terminals without true colour, colour or UTF-8, so no other code depends on the terminal.
+//! Screens draw in the styles below. [`Colors::apply`] translates the finished frame for the colours that a terminal
+//! has, so no other code depends on the terminal.
 
 use std::ffi::OsString;
 
@@ -53,32 +53,21 @@ pub(crate) enum Colors {
     True,
 }
 
-/// The abilities of a terminal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Theme {
-    pub(crate) colors: Colors,
-    pub(crate) unicode: bool,
-}
-
-impl Theme {
-    /// Returns the theme for a terminal, as `COLORTERM` describes it.
-    pub(crate) fn new(color: bool, unicode: bool, colorterm: Option<OsString>) -> Self {
+impl Colors {
+    /// Returns the colours of a terminal, as `COLORTERM` describes them.
+    pub(crate) fn new(color: bool, colorterm: Option<OsString>) -> Self {
         let colorterm = colorterm.unwrap_or_default();
-        let colors = match colorterm.to_str() {
+        match colorterm.to_str() {
             _ if !color => Colors::None,
             Some("truecolor" | "24bit") => Colors::True,
             _ => Colors::Sixteen,
-        };
-        Self { colors, unicode }
+        }
     }
 
     /// Translates a frame for the terminal.
     pub(crate) fn apply(self, buffer: &mut Buffer) {
         for cell in &mut buffer.content {
-            if !self.unicode && !cell.symbol().is_ascii() {
-                cell.set_symbol(ascii(cell.symbol()));
-            }
-            match self.colors {
+            match self {
                 Colors::None => without_color(cell),
                 Colors::Sixteen if Some(cell.bg) == BANNER.bg => {}
                 Colors::True if Some(cell.bg) == BANNER.bg => {
@@ -125,35 +114,13 @@ fn true_color(cell: &mut Cell) {
     }
 }
 
-fn ascii(symbol: &str) -> &'static str {
-    match symbol {
-        "│" => "|",
-        "─" | "—" | "·" | "▃" => "-",
-        "┌" | "┐" | "└" | "┘" | "◌" | "▒" => "+",
-        "★" | "✓" => "*",
-        "●" => "o",
-        "✗" | "×" => "x",
-        "▌" | "→" | "▸" => ">",
-        "←" => "<",
-        "…" => "~",
-        "↑" | "▲" | "▆" | "▇" => "^",
-        "↓" | "▼" => "v",
-        "▁" => "_",
-        "▂" | "░" => ".",
-        "▄" | "▅" | "▓" => "=",
-        "█" => "#",
-        "▚" => "%",
-        _ => "?",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn colors_follow_the_terminal() {
-        let colors = |color, value: &str| Theme::new(color, true, Some(value.into())).colors;
+        let colors = |color, value: &str| Colors::new(color, Some(value.into()));
         assert_eq!(colors(false, "truecolor"), Colors::None);
         assert_eq!(colors(true, "truecolor"), Colors::True);
         assert_eq!(colors(true, "24bit"), Colors::True);

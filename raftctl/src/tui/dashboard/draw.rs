@@ -57,7 +57,7 @@ impl Dashboard {
             self.draw_footer(buffer, row);
         }
         self.draw_overlay(buffer, area, body);
-        self.shared.settings.theme.apply(buffer);
+        self.shared.settings.colors.apply(buffer);
     }
 
     fn draw_footer(&mut self, buffer: &mut Buffer, row: Rect) {

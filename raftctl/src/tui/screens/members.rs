@@ -402,7 +402,7 @@ fn details(
     let replied = probe.and_then(|probe| probe.replied).filter(|_| is_down);
 
     let mut record = last
-        .record(output::Style::PLAIN)
+        .record()
         .table(
             "feature level",
             seen.details

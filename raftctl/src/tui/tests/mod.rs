@@ -35,7 +35,6 @@ use ratatui::{
 };
 use requests::{Edit, Reply, Requests, WatchReport};
 use strum::VariantArray;
-use theme::Colors;
 use tokio::sync::mpsc;
 
 use super::*;
@@ -62,10 +61,7 @@ fn dashboard(endpoints: Vec<String>, client: Client, replies: mpsc::Sender<Reply
         endpoints,
         read_only: false,
         interval,
-        theme: Theme {
-            colors: Colors::None,
-            unicode: true,
-        },
+        colors: Colors::None,
     };
     Dashboard::new(settings, Requests::new(client, replies, interval))
 }
@@ -183,15 +179,9 @@ impl Tester {
         cells.map(|it| it.symbol().to_owned()).collect()
     }
 
-    /// Compares frames of all sizes, and one without UTF-8, with `snapshots/NAME.snap`.
+    /// Compares frames of all sizes with `snapshots/NAME.snap`.
     fn snapshot(&mut self, name: &str) {
-        let mut frames: String = SIZES.map(|size| self.text(size)).join("\n");
-        let theme = &mut self.dashboard.shared.settings.theme;
-        theme.unicode = false;
-        let ascii = self.text(SIZES[1]);
-        assert!(ascii.is_ascii(), "{ascii}");
-        frames += &format!("\n{ascii}");
-        self.dashboard.shared.settings.theme.unicode = true;
+        let frames = SIZES.map(|size| self.text(size)).join("\n");
         compare(name, &frames);
     }
 
@@ -529,7 +519,7 @@ fn colors_mark_the_leader_and_nothing_depends_on_them() {
             (Colors::Sixteen, Color::Cyan),
             (Colors::True, Color::Rgb(86, 182, 194)),
         ] {
-            it.dashboard.shared.settings.theme.colors = colors;
+            it.dashboard.shared.settings.colors = colors;
             assert_eq!(it.text(SIZES[0]), plain);
             let frame = it.frame(SIZES[0]);
             let star = frame.content.iter().find(|cell| cell.symbol() == "★");

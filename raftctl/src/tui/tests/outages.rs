@@ -20,7 +20,7 @@ fn open_problems(it: &mut Tester) {
 }
 
 fn has_banner(it: &mut Tester) -> bool {
-    it.dashboard.shared.settings.theme.colors = Colors::Sixteen;
+    it.dashboard.shared.settings.colors = Colors::Sixteen;
     let frame = it.frame(SIZES[1]);
     (0..80).all(|x| frame[(x, 2)].bg == Color::Red)
 }
@@ -313,7 +313,7 @@ fn the_selected_row_has_one_color() {
     test(|it| {
         it.work();
         it.press("j");
-        it.dashboard.shared.settings.theme.colors = Colors::Sixteen;
+        it.dashboard.shared.settings.colors = Colors::Sixteen;
         let frame = it.frame(SIZES[1]);
         for cell in (1..79).map(|x| &frame[(x, 5)]) {
             assert_eq!(
