@@ -172,7 +172,7 @@ pub enum Error {
     /// The user has no grant for the request. An earlier attempt of a write may have been applied.
     #[error(
         "user {user} lacks the grant {missing}; an admin can add it with `raftctl user set {user} --add {}`",
-        quoted(.missing)
+        crate::shell::quoted(&.missing.to_string())
     )]
     Forbidden {
         /// The sender of the request.
@@ -571,16 +571,6 @@ pub fn format_duration(duration: Duration) -> String {
     };
     let milliseconds = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     format!("{:?}", Duration::from_millis(milliseconds / unit * unit))
-}
-
-/// Returns a grant as a shell reads it.
-fn quoted(grant: &Grant) -> String {
-    let text = grant.to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-@:/".contains(c);
-    match text.chars().all(is_plain) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
 }
 
 fn moment(moment: Moment) -> String {

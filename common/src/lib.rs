@@ -48,6 +48,8 @@ mod error;
 pub mod json;
 #[doc(hidden)]
 pub mod protocol;
+#[doc(hidden)]
+pub mod shell;
 mod sketch;
 pub mod snapshot;
 #[cfg(feature = "text")]

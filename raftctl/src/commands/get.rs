@@ -19,6 +19,7 @@ use common::{
     json::{Bloom, Collection},
     types::{Consistency, Entry, Get, GetReply, Staleness, ValueType},
 };
+use data_encoding::HEXLOWER;
 use serde_json::json;
 
 use super::{
@@ -32,7 +33,7 @@ use crate::{
     operations::types::{self, kind::Type},
     output::{
         Failure, Format, Output, Record, Tone, Value, describe,
-        text::{base64, escape_for_terminal, hex},
+        text::{base64, escape_for_terminal},
     },
     waiting::wait,
 };
@@ -145,7 +146,7 @@ impl Lookup<'_> {
     async fn print_entry(&self, entry: &Entry, stale: Option<Staleness>) -> Result<(), Failure> {
         let args = self.args;
         let (field, value) = if args.hex {
-            ("value_hex", Value::Text(hex(&entry.value)))
+            ("value_hex", Value::Text(HEXLOWER.encode(&entry.value)))
         } else if args.base64 {
             ("value_b64", Value::Text(base64(&entry.value)))
         } else {

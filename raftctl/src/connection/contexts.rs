@@ -4,13 +4,13 @@
 
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     io::{self, Write},
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
-use common::text::read_file;
+use common::{shell::config_directory, text::read_file};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -38,16 +38,9 @@ pub(crate) struct Contexts {
     contexts: BTreeMap<String, Context>,
 }
 
-/// Returns the directory that an XDG variable names, or else one in the home directory.
-pub(crate) fn user_directory(name: &str, default: &str) -> Option<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-    let home = || Some(Path::new(&variable("HOME")?).join(default));
-    variable(name).map(PathBuf::from).or_else(home)
-}
-
 /// Returns the path of the file, unless the user has no home directory.
 fn path() -> Option<PathBuf> {
-    Some(user_directory("XDG_CONFIG_HOME", ".config")?.join("raftnode/contexts.toml"))
+    Some(config_directory()?.join("raftnode/contexts.toml"))
 }
 
 impl Contexts {

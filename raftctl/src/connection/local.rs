@@ -8,7 +8,7 @@ use std::{
 
 use common::{text::read_file, transport::Credentials};
 
-use super::{contexts::user_directory, credentials::Access};
+use super::credentials::Access;
 use crate::output::{self, Failure, error::reason, shell::word};
 
 /// The data directory of the service from the operating system's packages.
@@ -64,7 +64,7 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
 }
 
 fn default_directories() -> impl Iterator<Item = PathBuf> {
-    let own = user_directory("XDG_STATE_HOME", ".local/state").map(|state| state.join("raftnoded"));
+    let own = common::shell::data_directory();
     own.into_iter().chain([SERVICE_DIRECTORY.into()])
 }
 

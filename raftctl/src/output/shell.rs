@@ -1,17 +1,17 @@
 //! Commands that the user can paste into a shell.
 
+use common::shell::{is_plain, quoted};
+
 /// Returns the word that a shell reads as exactly these bytes, which must not include zero.
 pub(crate) fn word(bytes: impl AsRef<[u8]>) -> String {
     let bytes = bytes.as_ref();
-    let is_harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-/:@+,".contains(byte);
     let text = String::from_utf8_lossy(bytes);
-    if !bytes.is_empty() && bytes.iter().all(is_harmless) {
-        return text.into_owned();
-    }
     if super::text::escape(bytes) == text {
-        return format!("'{}'", text.replace('\'', r"'\''"));
+        return quoted(&text);
     }
-    let escaped = bytes.iter().map(|byte| match is_harmless(byte) {
+
+    // Bytes that cannot be printed need the escapes of bash and zsh.
+    let escaped = bytes.iter().map(|byte| match is_plain(*byte) {
         true => char::from(*byte).to_string(),
         false => format!("\\x{byte:02x}"),
     });

@@ -69,11 +69,6 @@ fn is_unsafe(character: char) -> bool {
             '\u{061c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Returns lower-case hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Formats the start of a history. It rounds up, so that `--at` accepts the result.
 pub(crate) fn since(millis: u64) -> String {
     common::json::time::date_in_seconds(millis.saturating_add(999))

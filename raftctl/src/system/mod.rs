@@ -20,3 +20,10 @@ pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
     runtime.shutdown_background();
     Ok(result)
 }
+
+/// Reads a number from a file in `/proc/self` that has lines such as `flags: 0100001`. Only Linux has these files.
+fn own_number(file: &str, label: &str, radix: u32) -> Option<u128> {
+    let text = std::fs::read_to_string(format!("/proc/self/{file}")).ok()?;
+    let digits = text.lines().find_map(|line| line.strip_prefix(label))?;
+    u128::from_str_radix(digits.trim(), radix).ok()
+}

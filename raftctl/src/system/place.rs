@@ -109,10 +109,8 @@ pub(super) fn duplicate(number: RawFd) -> io::Result<File> {
 
 /// Returns the flags of a descriptor of this process. They are empty if it is not open, or they cannot be read.
 fn flags_of(number: RawFd) -> OFlags {
-    // The file has a line such as `flags: 0100001`, in octal.
-    let info = fs::read_to_string(format!("/proc/self/fdinfo/{number}")).unwrap_or_default();
-    let octal = info.lines().find_map(|line| line.strip_prefix("flags:"));
-    let bits = octal.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok());
+    let flags = super::own_number(&format!("fdinfo/{number}"), "flags:", 8);
+    let bits = flags.and_then(|flags| u32::try_from(flags).ok());
     OFlags::from_bits_retain(bits.unwrap_or(0))
 }
 

@@ -5,7 +5,7 @@
 
 use std::{
     collections::VecDeque,
-    fs::{self, File},
+    fs::File,
     os::unix::net,
     sync::atomic::{AtomicUsize, Ordering},
 };
@@ -223,10 +223,7 @@ fn is_fatal(signal: Signal) -> bool {
 
 /// Returns the ignored signals, with bit 0 for signal 1. Only Linux reports them.
 fn ignored() -> u128 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok())
-        .unwrap_or(0)
+    super::own_number("status", "SigIgn:", 16).unwrap_or(0)
 }
 
 /// Whether the terminal has sent a signal. `code` is its `si_code`.

@@ -258,14 +258,10 @@ fn data_dir(given: &Options) -> Result<PathBuf, Failure> {
     if let Some(directory) = &given.data_dir {
         return Ok(directory.clone());
     }
-    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    if let Some(directory) = variable("STATE_DIRECTORY") {
-        return Ok(directory.into());
+    if let Some(directory) = common::shell::directory("STATE_DIRECTORY") {
+        return Ok(directory);
     }
-    let state = variable("XDG_STATE_HOME")
-        .map(PathBuf::from)
-        .or_else(|| variable("HOME").map(|home| Path::new(&home).join(".local").join("state")));
-    let directory = state.map(|state| state.join("raftnoded")).ok_or_else(|| {
+    let directory = common::shell::data_directory().ok_or_else(|| {
         invalid(
             "data-dir",
             "neither $STATE_DIRECTORY, $XDG_STATE_HOME nor $HOME is set; give the directory",

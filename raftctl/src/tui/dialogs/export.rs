@@ -1,7 +1,6 @@
 //! Exports keys and folders to a new file, as `raftctl export` does.
 
 use std::{
-    env,
     path::{self, Path, PathBuf},
     rc::Rc,
 };
@@ -47,8 +46,11 @@ fn unused_name(namespace: &str) -> String {
 /// Reads the field. The path is absolute, so `-` does not mean the terminal.
 fn typed(dialog: &Dialog) -> Result<PathBuf, String> {
     let text = dialog.text(0).trim();
-    let path = match text.strip_prefix("~/").zip(env::var_os("HOME")) {
-        Some((rest, home)) => Path::new(&home).join(rest),
+    let path = match text
+        .strip_prefix("~/")
+        .zip(common::shell::directory("HOME"))
+    {
+        Some((rest, home)) => home.join(rest),
         None => text.into(),
     };
     path::absolute(path).map_err(|_| "type the path of a new file".to_owned())

@@ -2,15 +2,7 @@
 
 use std::path::{self, Path};
 
-/// Quotes a word, if it needs that.
-pub fn quoted(word: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,=+@%".contains(&byte);
-    if !word.is_empty() && word.bytes().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
+pub use common::shell::quoted;
 
 /// Returns a flag with its value. A separate value with a leading dash would be another flag.
 pub fn flag(name: &str, value: &str) -> String {
