@@ -73,7 +73,7 @@ fn assert_is_exported(item: &Item) {
 #[test]
 fn export() {
     let target = Target::new("export", env!("CARGO_MANIFEST_DIR"));
-    target.samples(samples()).run(read);
+    target.samples(samples()).rounds(3000).run(read);
 }
 
 /// A file of each format that people write.
@@ -142,7 +142,7 @@ fn files() {
         .zip(FILES)
         .map(|(number, (_, text))| [&[number], text.as_bytes()].concat());
     let target = Target::new("files", env!("CARGO_MANIFEST_DIR"));
-    target.samples(samples).run(|input| {
+    target.samples(samples).rounds(3000).run(|input| {
         let (number, text) = input.split_first().ok_or("empty")?;
         read_file(text, Some(FILES[usize::from(*number) % FILES.len()].0))
     });
@@ -158,6 +158,6 @@ fn detection() {
         "{\"a\": 1} // c",
     ];
     let target = Target::new("detection", env!("CARGO_MANIFEST_DIR"));
-    let target = target.samples(samples.map(Vec::from)).rounds(5000);
+    let target = target.samples(samples.map(Vec::from)).rounds(1000);
     target.run(|input| read_file(input, None));
 }

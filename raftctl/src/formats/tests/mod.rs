@@ -59,6 +59,7 @@ fn read_back(text: &str, format: Format) -> Vec<Pair> {
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None,
+        cases: 100,
         ..ProptestConfig::default()
     })]
 

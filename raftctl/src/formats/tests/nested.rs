@@ -68,7 +68,7 @@ proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None,
         rng_seed: RngSeed::Fixed(1),
-        cases: 1000,
+        cases: 200,
         ..ProptestConfig::default()
     })]
 

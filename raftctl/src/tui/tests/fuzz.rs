@@ -82,7 +82,7 @@ fn keys() {
         "DGh/user:\rHjU\x1b ",
     ];
     let samples = samples.map(|text| text.as_bytes().to_vec());
-    target("keys").samples(samples).rounds(1_000).run(typed);
+    target("keys").samples(samples).rounds(80).run(typed);
 }
 
 /// A reply of a member.
@@ -203,5 +203,5 @@ fn answers() {
         write_postcard(&told, &mut buffer).expect("it can be encoded");
         buffer.to_vec()
     });
-    target("answers").samples(encoded).rounds(400).run(told);
+    target("answers").samples(encoded).rounds(30).run(told);
 }

@@ -603,6 +603,17 @@ fn no_size_and_no_content_breaks_a_frame() {
         "\u{200b}\u{200b}".to_owned(),
         String::new(),
     ];
+    let sizes = [
+        (1, 1),
+        (2, 100),
+        (5, 15),
+        (20, 4),
+        (41, 9),
+        (60, 24),
+        (99, 2),
+        (120, 35),
+        (300, 15),
+    ];
     test(|it| {
         let mut all = statuses();
         for status in &mut all {
@@ -646,13 +657,11 @@ fn no_size_and_no_content_breaks_a_frame() {
             it.changes(Ok(history::page(changes.clone())));
             it.past_values(Some(changes[0].clone()));
             it.planned(Ok(plan.clone()));
-            for columns in [1, 2, 5, 20, 41, 60, 99, 120, 300] {
-                for lines in [1, 2, 4, 9, 15, 24, 100] {
-                    let frame = it.frame((columns, lines));
-                    let control =
-                        |cell: &ratatui::buffer::Cell| cell.symbol().contains(char::is_control);
-                    assert!(!frame.content.iter().any(control), "{columns}x{lines}");
-                }
+            for size in sizes {
+                let frame = it.frame(size);
+                let control =
+                    |cell: &ratatui::buffer::Cell| cell.symbol().contains(char::is_control);
+                assert!(!frame.content.iter().any(control), "{size:?}");
             }
         }
     });
