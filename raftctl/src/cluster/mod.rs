@@ -150,7 +150,7 @@ pub(crate) struct MemberReport {
     pub(crate) member: Member,
     /// Its report, or why there is none.
     pub(crate) answer: Result<MemberStatus, NoReport>,
-    /// The newer fields of its report.
+    /// The rest of its report, if it has responded.
     pub(crate) details: Option<MemberDetails>,
     /// The number of entries that it has not applied or, if it does not respond, that it lacks.
     pub(crate) entries_behind: Option<u64>,

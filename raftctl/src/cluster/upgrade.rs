@@ -67,7 +67,7 @@ impl Upgrade {
 }
 
 impl Survey {
-    /// Adds the newer fields to the member that reported this status.
+    /// Adds the details to the member that reported this status.
     pub(crate) fn add_details(&mut self, status: &MemberStatus, details: &MemberDetails) {
         let mut members = self.members.iter_mut();
         if let Some(seen) = members.find(|seen| seen.status() == Some(status)) {

@@ -408,7 +408,7 @@ impl Monitor {
             .drain(..self.samples.len().saturating_sub(SAMPLES));
     }
 
-    /// Records the newer fields of a status, before [`Monitor::reply`].
+    /// Records the details of a status, before [`Monitor::reply`].
     pub(crate) fn set_details(&mut self, address: &str, details: MemberDetails) {
         if let Some(probe) = self.probes.get_mut(address) {
             probe.details = details;

@@ -125,7 +125,7 @@ struct Before {
     value_type: Option<Type>,
 }
 
-/// Each key as the read beside the write found it, if it existed. A cluster without types gives no keys.
+/// Each key as the read beside the write found it, if it existed.
 type Versions = BTreeMap<Bytes, Option<Before>>;
 
 /// The reads beside a write in one namespace.
