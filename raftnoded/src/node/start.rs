@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use common::protocol::BASE_LEVEL;
 use futures::FutureExt;
 use raftnoded_base::{
     engine::Engine,
@@ -14,7 +15,7 @@ use raftnoded_base::{
     wal::{self, REPLACE},
 };
 use raftnoded_raft::{
-    Compaction, FreeSpace, MemorySpace, RaftMember, SetAside, Settings, clock,
+    Compaction, FreeSpace, MemorySpace, RaftMember, RequiredLevel, SetAside, Settings, clock,
     log::LogStore,
     machine::{Machine, files::SnapshotFiles},
 };
@@ -176,6 +177,11 @@ impl Node {
     ) -> Result<open::Opened, Failure> {
         self.service.lifecycle().set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
+
+        // The cluster rises to the base level without asking each member. So bar the programs that lack it first.
+        while let Err(failure) = self.directory.raise(BASE_LEVEL) {
+            self.await_space(failure, &mut pause).await?;
+        }
 
         // Open the log. A damaged one is repaired from the other members, but only once.
         let mut has_repaired = false;

@@ -22,7 +22,10 @@ use parking_lot::Mutex;
 use raftnoded_base::process::deadline;
 use tokio::{sync::watch, time::sleep};
 
-use super::context::{lifecycle::Lifecycle, replica::Replica};
+use super::context::{
+    lifecycle::Lifecycle,
+    replica::{BELOW_BASE_LEVEL, Replica},
+};
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
@@ -36,6 +39,8 @@ const PAUSE: Duration = JUDGE_EVERY.saturating_mul(5);
 pub(crate) enum Unfit {
     #[error("is starting, and has not caught up with a leader yet")]
     Starting,
+    #[error("{}", BELOW_BASE_LEVEL)]
+    BelowBaseLevel,
     #[error("is more than 2 s behind its leader")]
     Behind,
     #[error("has not heard from a leader with a majority for longer than an election takes")]
@@ -54,7 +59,7 @@ impl Unfit {
     fn grace(self) -> Duration {
         match self {
             // A cluster that restarts as a whole needs an election.
-            Self::Starting => Duration::from_secs(2),
+            Self::Starting | Self::BelowBaseLevel => Duration::from_secs(2),
             Self::Behind | Self::CutOff | Self::CannotForward | Self::Stopping => {
                 Duration::from_millis(500)
             }
@@ -245,7 +250,7 @@ impl Fitness {
     /// Keeps the verdict up to date.
     pub async fn judge_regularly(self: Arc<Self>) {
         loop {
-            let is_starting = self.judge() == Some(Unfit::Starting);
+            let is_starting = matches!(self.judge(), Some(Unfit::Starting | Unfit::BelowBaseLevel));
             sleep(if is_starting {
                 JUDGE_START_EVERY
             } else {
@@ -275,7 +280,9 @@ impl Fitness {
             let before = std::mem::replace(known, verdict);
             match (before, verdict) {
                 _ if before == verdict => return false,
-                (Some(Unfit::Starting), None) | (_, Some(Unfit::Stopping)) => {}
+                // Each new cluster is below the base level for a moment.
+                (Some(Unfit::Starting | Unfit::BelowBaseLevel), None)
+                | (_, Some(Unfit::BelowBaseLevel | Unfit::Stopping)) => {}
                 (_, Some(unfit)) => {
                     tracing::warn!("sending waiting clients away: this member {unfit}")
                 }
@@ -307,6 +314,7 @@ impl Fitness {
         let failover = consensus.timeouts().failover();
         let verdict = match record.current_at {
             None => Some(Unfit::Starting),
+            Some(_) if !replica.has_base_level() => Some(Unfit::BelowBaseLevel),
             Some(_) if leader.is_some() && raft.contact().is_behind() => Some(Unfit::Behind),
             Some(at) if now - at > failover => Some(Unfit::CutOff),
             Some(_) => {

@@ -12,7 +12,7 @@
 //! | changes a collection in another way | if the connection has [`Credit`] |
 
 use common::{
-    protocol::{Answer, End, Feature, Mutation, Step, StepResult},
+    protocol::{Answer, End, Mutation, Step, StepResult},
     types::{CollectionKind, Element},
 };
 use raftnoded_state::hub::Credit;
@@ -122,7 +122,7 @@ impl TakenJobs {
     /// Returns whether refused steps with a size of `bytes` return a job. It spends the credit that they need.
     pub(crate) fn redeem(&mut self, service: &Service, steps: &[Step], bytes: usize) -> bool {
         let bytes = bytes as u64;
-        if !self.may_return_job(steps) || !service.has(Feature::NetEffects) {
+        if !self.may_return_job(steps) {
             return false;
         }
         match steps.iter().find_map(sender) {

@@ -28,7 +28,7 @@ use std::{
 
 use common::{
     Error,
-    protocol::{Feature, Witness},
+    protocol::Witness,
     types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
 };
 use openraft::{
@@ -142,7 +142,6 @@ impl Consensus {
             progress: Arc::clone(&progress),
             engine: machine.engine(),
             log: log.clone(),
-            sends_origins: false.into(),
             stop: stop.clone(),
             snapshot_slot: Semaphore::new(1),
         });
@@ -564,9 +563,18 @@ impl Consensus {
         level <= self.known_level.load(Ordering::Relaxed) || level <= self.level()
     }
 
-    /// Returns whether the level of the state has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
-        self.has_level(feature.level())
+    /// Waits until the state has a feature level. Returns whether it has.
+    pub async fn wait_for_level(&self, level: FeatureLevel, until: Instant) -> bool {
+        loop {
+            // Take the index first, so that an entry which is applied after the check ends the wait.
+            let next = self.applied() + 1;
+            if self.has_level(level) {
+                return true;
+            }
+            if !self.wait_for_applied(next, until).await {
+                return false;
+            }
+        }
     }
 
     pub(crate) fn hub(&self) -> &Hub {
@@ -698,17 +706,11 @@ impl Consensus {
 
 /// Returns a term proof with its own connections.
 fn new_term_proof(context: &Arc<Context>) -> TermProof<TermClient> {
-    let engine = Arc::clone(&context.engine);
-    let is_supported = move || {
-        state_machine::level(&*engine).is_ok_and(|level| Feature::Witnesses.at_level(level))
-    };
-
     let shared = Arc::clone(context);
     TermProof::new(
         context.id.node,
         context.log.clone(),
         Arc::clone(&context.progress),
-        is_supported,
         move |id, info| TermClient::new(&shared, id, info),
     )
 }

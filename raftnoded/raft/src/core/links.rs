@@ -126,31 +126,22 @@ impl Links {
             .address(to)
             .unwrap_or_else(|| info.peer_address.clone());
         let cluster = self.consensus.id().cluster;
-        let mut asked = Instant::now();
-        let call = async |request| {
-            let called = protocol::call(
-                self.consensus.keys(),
-                &address,
-                Expected::member(info),
-                request,
-                Timeouts::CALL,
-            )
-            .await;
-            called.map(|(connection, reply)| (connection.get_ref().peer(), reply))
-        };
 
         // Call the peer port, and measure the round trip.
-        let mut called = call(Request::Measure { cluster, to }).await;
+        let asked = Instant::now();
+        let called = protocol::call(
+            self.consensus.keys(),
+            &address,
+            Expected::member(info),
+            Request::Measure { cluster, to },
+            Timeouts::CALL,
+        );
+        let called = called.await;
+        let called = called.map(|(connection, reply)| (connection.get_ref().peer(), reply));
         if called.is_ok() {
             // The handshakes of TCP and TLS take a round trip each, in addition to the request.
             let trips = 2 + u32::from(self.consensus.keys().is_some());
             self.consensus.timing().replied(to, asked, trips);
-        }
-
-        // An earlier release does not know `Measure` and refuses it, so fall back to `Check`.
-        if let Ok((_, Reply::Refused { .. })) = called {
-            asked = Instant::now();
-            called = call(Request::Check { cluster, to }).await;
         }
 
         // Any of these replies shows that the peer port works, even a refusal. `reported` has the voters that the other
@@ -164,9 +155,6 @@ impl Links {
                     capacity,
                 },
             )) => (peer, Some(date), unreachable, Some(capacity)),
-            Ok((peer, Reply::Checked { date, unreachable })) => {
-                (peer, Some(date), unreachable, None)
-            }
             Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new(), None),
             Err(error) if is_refusal(&error) => {
                 // The voter counts as down only if its client port refuses connections, too.
@@ -200,21 +188,13 @@ impl Links {
         }
     }
 
-    /// Answers the check of another member. An earlier release asks for no `capacity`.
-    pub(crate) fn answer_check(&self, capacity: Option<Capacity>) -> Reply {
-        let date = wall_clock();
-        let unreachable = self
-            .unreachable_voters()
-            .into_iter()
-            .map(|(id, _)| id)
-            .collect();
-        match capacity {
-            Some(capacity) => Reply::Measured {
-                date,
-                unreachable,
-                capacity,
-            },
-            None => Reply::Checked { date, unreachable },
+    /// Answers the check of another member.
+    pub(crate) fn answer_check(&self, capacity: Capacity) -> Reply {
+        let unreachable = self.unreachable_voters().into_iter().map(|(id, _)| id);
+        Reply::Measured {
+            date: wall_clock(),
+            unreachable: unreachable.collect(),
+            capacity,
         }
     }
 

@@ -14,7 +14,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::protocol::Feature;
 use parking_lot::Mutex;
 use raftnoded_base::{
     engine::EngineError,
@@ -148,7 +147,7 @@ impl VoterSpace {
     /// Returns whether histories have this much, and the leader would take it from them instead of from caches.
     fn histories_take(&self, bytes: u64) -> bool {
         let deleted = self.consensus.free_space().memory().deleted();
-        self.consensus.has(Feature::TracedParts) && bytes.max(1) <= deleted.in_histories
+        bytes.max(1) <= deleted.in_histories
     }
 
     /// Returns whether clients have deleted so much that a compaction would free this many bytes.

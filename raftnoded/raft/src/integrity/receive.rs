@@ -15,7 +15,6 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytesize::ByteSize;
 use common::{
-    protocol::Feature,
     transport::Connection,
     types::{Problem, ProblemCode, TransferDirection},
 };
@@ -176,15 +175,11 @@ impl SnapshotReceiver {
         };
         self.note_refusal(&arrival, &failure);
 
-        // Tell the leader why. An older release knows only the reply without a code.
-        let message = failure.to_string();
-        let reply = if self.consensus.has(Feature::RefusalCodes) {
-            let code = failure.code();
-            SnapshotReply::Refused { code, message }
-        } else {
-            SnapshotReply::Failed { message }
-        };
-        connection.send(reply).await?;
+        // Tell the leader why.
+        let (code, message) = (failure.code(), failure.to_string());
+        connection
+            .send(SnapshotReply::Refused { code, message })
+            .await?;
         tokio::time::sleep(LINGER).await;
         Ok(())
     }

@@ -18,7 +18,7 @@ use std::{
     },
 };
 
-use common::{protocol::Feature, transport::Connection};
+use common::transport::Connection;
 use futures::{FutureExt, SinkExt, StreamExt, future::ready};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use raftnoded_state::state_machine::Position;
@@ -84,20 +84,12 @@ impl Channels {
         self.consensus.free_space().can_store(entries, committed)
     }
 
-    /// Returns whether the leader should send each commit at once.
-    fn awaits_commits(&self) -> bool {
-        self.consensus.hub().is_awaited() && self.consensus.has(Feature::AwaitedCommits)
-    }
-
-    /// Returns the reply for a result. It has only the variants that the feature level allows.
+    /// Returns the reply for a result. If clients wait for changes, it asks the leader to send each commit at once.
     fn append_reply(&self, result: AppendResult) -> AppendReply {
         let disk = self.consensus.free_space().level();
         let result = match result {
-            AppendResult::Matching(last) if self.awaits_commits() => AppendResult::Awaited(last),
-            AppendResult::HintedConflict(entry, _)
-                if !self.consensus.has(Feature::ConflictHints) =>
-            {
-                AppendResult::Conflict(entry)
+            AppendResult::Matching(last) if self.consensus.hub().is_awaited() => {
+                AppendResult::Awaited(last)
             }
             result => result,
         };

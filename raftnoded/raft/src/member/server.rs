@@ -24,7 +24,7 @@ use raftnoded_base::{
 };
 use tokio::{
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
+    sync::watch,
 };
 
 use super::RaftMember;
@@ -79,8 +79,6 @@ pub struct PeerServer {
     handshakes: Option<Arc<Handshakes>>,
     pub required: Arc<dyn RequiredLevel>,
     connections: Connections,
-    /// Keeps the connections of [`Channel::Standby`] from using up the limit of the port.
-    standby_slots: Arc<Semaphore>,
 }
 
 impl PeerServer {
@@ -99,7 +97,6 @@ impl PeerServer {
             keys,
             required,
             connections: Connections::default(),
-            standby_slots: Arc::new(Semaphore::new(limit / 4)),
         };
         let serving = server.clone();
         server.connections.accept(
@@ -190,14 +187,14 @@ impl PeerServer {
         let Some((connection, hello)) = greeted?? else {
             return Ok(());
         };
-        self.answer(connection, hello, Some(pending_login)).await
+        self.answer(connection, hello, pending_login).await
     }
 
     async fn answer(
         &self,
         mut connection: Connection<Hello, Reply>,
         hello: Hello,
-        pending_login: Option<PendingLogin>,
+        pending_login: PendingLogin,
     ) -> io::Result<()> {
         let fault = hello.fault(&self.node);
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
@@ -212,6 +209,7 @@ impl PeerServer {
         // The caller is accepted, so its connection must no longer be closed as a pending login.
         drop(pending_login);
 
+        let may_be_outdated = hello.may_be_outdated();
         let reply = match (hello.request, self.phase()) {
             // These requests are answered in every phase.
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
@@ -258,16 +256,14 @@ impl PeerServer {
                     own.callers.note(from, peer.as_ref(), None);
                 }
 
-                let rejection = own
-                    .callers
-                    .rejection(from, peer.as_ref(), to, &self.node.name);
+                let name = &self.node.name;
+                let mut rejection = own.callers.rejection(from, peer.as_ref(), to, name);
+                if rejection.is_none() && may_be_outdated {
+                    rejection = own.upgrade.reject_outdated(from.node, name).await;
+                }
+
                 match rejection.or_else(|| own.donor.lacks_state(channel)) {
                     Some(rejection) => rejection,
-                    None if channel == Channel::Standby
-                        && self.standby_slots.available_permits() == 0 =>
-                    {
-                        Reply::NotReady
-                    }
                     None => {
                         connection.send(self.welcome()).await?;
 
@@ -285,13 +281,10 @@ impl PeerServer {
             }
 
             // The remaining requests need a running member, and get a single reply.
-            (
-                request @ (Request::Check { cluster, to } | Request::Measure { cluster, to }),
-                Phase::Member(own),
-            ) if (cluster, to) == (own.consensus.id().cluster, own.consensus.id().node) => {
-                let wants_capacity = matches!(request, Request::Measure { .. });
-                let capacity = wants_capacity.then(|| own.voter_space.capacity());
-                own.links.answer_check(capacity)
+            (Request::Measure { cluster, to }, Phase::Member(own))
+                if (cluster, to) == (own.consensus.id().cluster, own.consensus.id().node) =>
+            {
+                own.links.answer_check(own.voter_space.capacity())
             }
             (Request::Compare { to, question }, Phase::Member(own)) if to == own.consensus.id() => {
                 Reply::Compared(own.answer_question(question).await)
@@ -373,7 +366,7 @@ impl PeerServer {
         own: &RaftMember,
         from: u64,
         channel: Channel,
-        mut connection: Connection<Hello, Reply>,
+        connection: Connection<Hello, Reply>,
     ) -> io::Result<()> {
         match channel {
             Channel::Append => {
@@ -394,29 +387,7 @@ impl PeerServer {
                 let log = OwnLog::Sound(own.consensus.log().clone());
                 log.serve(hole, protocol::open(connection)).await
             }
-            Channel::Standby => {
-                // The connection holds a slot only while it waits for its next hello.
-                let Ok(slot) = self.standby_slots.try_acquire() else {
-                    return Ok(());
-                };
-                let hello = connection.next().await.transpose()?;
-                drop(slot);
-
-                // Answer that hello like the first one. A second standby hello would nest without limit, so it ends the
-                // connection.
-                match hello.filter(|hello| {
-                    !matches!(
-                        hello.request,
-                        Request::Open {
-                            channel: Channel::Standby,
-                            ..
-                        }
-                    )
-                }) {
-                    Some(hello) => Box::pin(self.answer(connection, hello, None)).await,
-                    None => Ok(()),
-                }
-            }
+            Channel::Standby => Ok(()),
             Channel::Snapshot => {
                 own.receiver
                     .serve_snapshot(from, protocol::open(connection))

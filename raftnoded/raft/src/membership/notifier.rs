@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Error, protocol::Feature};
+use common::Error;
 use raftnoded_base::tls::Keys;
 
 use super::{
@@ -164,10 +164,6 @@ impl Notifier {
     /// [upgrade](super::upgrade). Fails if its release lacks that level.
     pub(super) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
         let level = self.required.get().max(self.consensus.level());
-        if !Feature::Levels.at_level(level) {
-            return Ok(());
-        }
-
         let required =
             nodes::require(self.consensus.keys(), std::slice::from_ref(node), level).await;
         required.map_err(|obstacle| match obstacle {

@@ -6,7 +6,7 @@
 //!
 //! # Caveats
 //!
-//! - A voter of an earlier release does not tell its date, and counts as agreeing.
+//! - A voter that refuses the check does not tell its date, and counts as agreeing.
 //! - If only a bare majority has been read, the clock that is furthest behind decides. Dates then pass late, not early.
 
 use std::{

@@ -16,20 +16,9 @@
 //! The kind of an error decides what openraft does next. After [`unreachable()`] it pauses. After [`broken`] it tries
 //! again at once, unless many such errors follow each other.
 
-use std::{
-    future::Future,
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{future::Future, io, sync::Arc, time::Duration};
 
-use common::{
-    protocol::Feature,
-    transport::{Connection, Wire, exchange},
-};
+use common::transport::{Connection, Wire, exchange};
 use futures::{Stream, StreamExt, stream};
 use openraft::{
     base::{BoxFuture, BoxStream},
@@ -41,7 +30,6 @@ use openraft::{
     },
 };
 use raftnoded_base::{engine::Engine, tls::Keys};
-use raftnoded_state::state_machine;
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
@@ -89,8 +77,6 @@ pub struct Context {
     pub progress: Arc<Progress>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: LogStore,
-    /// Whether the state is known to have [`Feature::TermOrigins`]. The level never falls, so it is not read again then.
-    pub(crate) sends_origins: AtomicBool,
     /// Takes the reason if another member says that this one must stop.
     pub stop: StopSender,
     /// Lets one snapshot be sent at a time.
@@ -101,16 +87,8 @@ impl Context {
     /// Returns the *origin* of the term of an entry: a hash of how that term began. A follower compares it with its own,
     /// because members whose disks were rolled back use the same terms for other entries.
     ///
-    /// Returns `None` if the log does not know the origin, or if the feature level does not allow sending it.
+    /// Returns `None` if the log does not know the origin.
     pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
-        if !self.sends_origins.load(Relaxed) {
-            let level = state_machine::level(&*self.engine).ok()?;
-            if !Feature::TermOrigins.at_level(level) {
-                return None;
-            }
-            self.sends_origins.store(true, Relaxed);
-        }
-
         self.log.origin_of(entry?)
     }
 }

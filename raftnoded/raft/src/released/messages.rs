@@ -1,5 +1,7 @@
 //! Messages between members, and the membership in snapshots.
 
+use std::cell::Cell;
+
 use bytes::BytesMut;
 use common::{token::KeyHash, transport::Wire};
 use fuzzing::released::{self, RELEASES, check_bytes, hex, unhex};
@@ -43,12 +45,18 @@ fn check_one(name: &str, bytes: &[u8]) {
 
 #[test]
 fn handshakes_keep_their_bytes() {
+    // The version in a hello depends on the release that has sent it, so encode the hello that was read.
+    let read = Cell::new(None);
     check_bytes(
         RELEASES,
         "peer-hello",
         variants,
-        |request| encode(Hello::new(request)),
-        |bytes| Hello::read(bytes).map(|hello| hello.request),
+        |request| encode(read.take().unwrap_or_else(|| Hello::new(request))),
+        |bytes| {
+            let hello = Hello::read(bytes)?;
+            read.set(Some(hello.clone()));
+            std::io::Result::Ok(hello.request)
+        },
     );
     check::<Reply>("peer-reply");
 }

@@ -142,7 +142,6 @@ impl Member {
             |_| true,
         );
         let pristine = log.is_pristine();
-        let has_term_proofs = world.with(|inner| inner.plan.term_proofs);
         let factory = Factory {
             node,
             world,
@@ -172,7 +171,6 @@ impl Member {
                 node,
                 own_log.clone(),
                 Arc::clone(&factory.progress),
-                move || has_term_proofs,
                 move |id, _| factory.connect(id),
             )
         };

@@ -7,8 +7,6 @@ pub(super) struct Plan {
     pub(super) seed: u64,
     /// The number of members at the start: 3 or 5.
     pub(super) founders: u64,
-    /// Whether the leader confirms reads with a term proof, as from feature level 2 on.
-    pub(super) term_proofs: bool,
     /// The number of clients, each with a session.
     pub(super) clients: usize,
     /// The number of events after which the faults end and the cluster must recover.
@@ -26,7 +24,6 @@ impl Plan {
         Self {
             seed,
             founders: if seed.is_multiple_of(3) { 5 } else { 3 },
-            term_proofs: seed % 4 != 3,
             clients: 3,
             steps: 4_000,
             timed: None,

@@ -21,7 +21,6 @@
 //! # Caveats
 //!
 //! - The clock is slow while each write takes longer than the interval and [`GRACE`].
-//! - A leader of release 0.1 ticks every 10 s, so its successor may lose that much.
 
 use std::{
     sync::Arc,

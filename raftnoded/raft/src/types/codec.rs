@@ -224,8 +224,7 @@ struct AppendHead {
 /// The head is an [`AppendHead`] in postcard. The other sizes are in bytes, and those numbers are little-endian.
 pub(crate) struct Append {
     pub(crate) request: AppendEntriesRequest<TypeConfig>,
-    /// The [origin](crate::storage::log::marks::Mark::origin) of the previous entry. It follows the entries, and needs
-    /// [`Feature::TermOrigins`](common::protocol::Feature::TermOrigins).
+    /// The [origin](crate::storage::log::marks::Mark::origin) of the previous entry. It follows the entries.
     pub(crate) origin: Option<u64>,
 }
 
@@ -319,11 +318,10 @@ pub(crate) enum AppendResult {
     // Only the position of a variant is sent. The fixtures of released bytes know this one by its first name.
     #[serde(rename = "DiskFull")]
     RetryLater,
-    /// Like `Matching`, and clients of the follower wait for changes. It needs
-    /// [`Feature::AwaitedCommits`](common::protocol::Feature::AwaitedCommits).
+    /// Like `Matching`, and clients of the follower wait for changes.
     Awaited(Option<WireLogId>),
     /// Like `Conflict`, with the last entries of the latest terms in the log. They save the leader a search for the last
-    /// common entry. It needs [`Feature::ConflictHints`](common::protocol::Feature::ConflictHints).
+    /// common entry.
     HintedConflict(WireLogId, Vec<WireLogId>),
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use common::{
     json::export::{Line, Settings},
-    protocol::{Feature, Notified, ReadGroups, Rows},
+    protocol::{Notified, ReadGroups, Rows},
     types::{ElementPage, List, ReadBlocks, ReadElements},
 };
 use raftnoded_base::{
@@ -72,7 +72,7 @@ pub(super) fn settings(state: &dyn Reader, namespace: &str) -> Result<Settings, 
     let mut settings = Settings::from(&state_machine::describe_settings(state, namespace)?);
     let notified = state_machine::notified(state, namespace)?;
     settings.notify_keyspace_events = (notified != Notified::default()).then_some(notified);
-    if !Feature::Histories.at_level(state_machine::level(state)?) {
+    if state_machine::predates_histories(state)? {
         settings.assume_history();
     }
     Ok(settings)

@@ -165,10 +165,7 @@ pub(super) async fn serve(
                 visit.count(1);
                 rpc.clone()
                     .answer_control(context, request)
-                    .map(move |result| {
-                        let for_client = result.map(|response| response.downgrade(protocol));
-                        (for_client, Reserved::default())
-                    })
+                    .map(|result| (result, Reserved::default()))
             };
 
             let connection = reframe(connection, frame);
@@ -206,8 +203,8 @@ async fn check(
     }
     if hello.protocol < PROTOCOL_VERSION {
         let message = format!(
-            "{} speaks protocol {}, this member (raftnode {}) speaks {PROTOCOL_VERSION} to \
-             {LATEST_PROTOCOL}; upgrade the client",
+            "{} speaks protocol {}, this member (raftnode {}) speaks {PROTOCOL_VERSION} or later; \
+             upgrade the client to 0.6 or later",
             hello.program,
             hello.protocol,
             env!("CARGO_PKG_VERSION")

@@ -31,6 +31,11 @@ pub(crate) enum Need<'a> {
 }
 
 impl Need<'_> {
+    /// Returns whether the request reads or writes the state, rather than asking about the member.
+    pub(super) fn is_for_data(&self) -> bool {
+        !matches!(self, Self::Token | Self::Grant(_))
+    }
+
     /// Fails with [`Error::Forbidden`] unless a user has this right.
     pub(super) fn require_of(&self, account: &Account) -> Result<(), Error> {
         self.check(&Rights(&account.grants)).map_err(|missing| {

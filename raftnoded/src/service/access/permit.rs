@@ -134,9 +134,17 @@ impl Permits {
 
     /// Checks the rights of the sender of a request.
     ///
+    /// Each write, read and watch of each protocol needs a permit. So this is also where they wait until the cluster has
+    /// the base level.
+    ///
     /// # Errors
     /// [`Error::Forbidden`] names a missing grant. [`Error::Unauthenticated`] if the token is no longer valid.
     pub(crate) async fn permit(&self, sender: Identity, need: Need<'_>) -> Result<Permit, Error> {
+        if need.is_for_data() && !self.replica.has_base_level() {
+            // Boxed to keep the request's future small.
+            Box::pin(self.replica.await_base_level()).await?;
+        }
+
         let Identity::Token(token) = sender else {
             return Ok(Permit(None));
         };

@@ -9,7 +9,7 @@ use std::{
 
 use common::{
     Error,
-    protocol::{CheckStorage, Feature, StorageCheck},
+    protocol::{CheckStorage, StorageCheck},
     types::{Problem, ProblemCode},
 };
 use parking_lot::Mutex;
@@ -105,9 +105,7 @@ impl Losses {
                     problems.push(missing(name, file));
                 }
 
-                // Before that feature level, nobody could accept the loss.
-                let is_open = now.inventory.accepted == then.inventory.accepted
-                    && replica.consensus.has(Feature::Inventories);
+                let is_open = now.inventory.accepted == then.inventory.accepted;
                 if is_open && !check.losses.is_empty() {
                     problems.push(lost(name, &check.losses));
                 }
@@ -195,8 +193,6 @@ impl LossCheck {
         self.losses.note(stock.records, check.clone());
 
         if request.accept_loss {
-            self.replica.check_level(Feature::Inventories.level())?;
-
             let now = self.replica.consensus.date().millis();
             let rest = inventory::accept(stock.inventory, &stock.listed, now);
             self.stocktaker

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     Error,
-    protocol::{Command, Feature, Inventory, InventoryItem, Lineage, SetInventory},
+    protocol::{Command, Inventory, InventoryItem, Lineage, SetInventory},
     types::{BackupFile, RestorablePeriod, Schedule},
 };
 use raftnoded_state::state_machine;
@@ -205,16 +205,12 @@ impl Stocktaker {
         Ok(stock.listed.sound(&unusable).periods())
     }
 
-    /// Stores the inventory of a schedule. A cluster at an earlier feature level keeps none.
+    /// Stores the inventory of a schedule.
     pub(super) async fn store_inventory(
         &self,
         name: &str,
         inventory: Inventory,
     ) -> Result<(), Error> {
-        if !self.replica.consensus.has(Feature::Inventories) {
-            return Ok(());
-        }
-
         let name = name.to_owned();
         let command = Command::SetInventory(Box::new(SetInventory { name, inventory }));
         let call = Call::new(Identity::Cluster, TIMEOUT);

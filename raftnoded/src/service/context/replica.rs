@@ -1,13 +1,23 @@
 //! The consensus and the state of a member that has joined a cluster.
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use common::{Error, types::FeatureLevel};
+use common::{Error, protocol::BASE_LEVEL, types::FeatureLevel};
 use raftnoded_base::engine::Engine;
 use raftnoded_raft::{Consensus, RaftMember};
 use raftnoded_state::hub::Hub;
 
 use crate::redis::expiry::Calendar;
+
+/// How long a request waits for the base level. Its client then tries again, perhaps at another member.
+const BASE_LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Says why a member below the base level is of no use. The text follows its name.
+pub(crate) const BELOW_BASE_LEVEL: &str = "serves no data until the cluster has feature level 5; start a majority \
+                                           with this release, or run `raftctl upgrade finish` if the leader runs 0.6";
 
 /// The consensus and state of a member. They exist once it belongs to a cluster.
 pub struct Replica {
@@ -32,6 +42,27 @@ impl Replica {
             Some(_) => Err(Error::ShuttingDown),
             None => Ok(()),
         }
+    }
+
+    /// Returns whether the state has the level from which a member serves data.
+    pub(crate) fn has_base_level(&self) -> bool {
+        self.consensus.has_level(BASE_LEVEL)
+    }
+
+    /// Waits a moment for the base level. A leader raises it right after its election.
+    pub(crate) async fn await_base_level(&self) -> Result<(), Error> {
+        let until = Instant::now() + BASE_LEVEL_TIMEOUT;
+        if self.consensus.wait_for_level(BASE_LEVEL, until).await {
+            return Ok(());
+        }
+        self.check_damage()?;
+
+        // A new member has no level either, but needs no upgrade.
+        let reason = match self.consensus.applied() {
+            0 => "this member has not received any data yet".to_owned(),
+            _ => format!("this member {BELOW_BASE_LEVEL}"),
+        };
+        Err(Error::NoLeader { reason })
     }
 
     /// Rejects a request that needs a higher feature level than the cluster has.

@@ -227,7 +227,7 @@ impl Service {
     /// Returns whether the cluster has a feature, as far as this member knows.
     pub(crate) fn has(&self, feature: Feature) -> bool {
         self.replica()
-            .is_some_and(|replica| replica.consensus.has(feature))
+            .is_some_and(|replica| replica.consensus.has_level(feature.level()))
     }
 
     /// Returns whether this member knows a leader that has a majority.

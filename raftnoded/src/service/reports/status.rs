@@ -7,7 +7,6 @@ use common::{
     types::{Disk, MemberDetails, MemberStatus, Problem},
 };
 
-use raftnoded_raft::UpgradeStep;
 use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
 use super::problems::Problems;
@@ -90,13 +89,6 @@ impl StatusReport {
         })
     }
 
-    /// Returns the next step of an upgrade, for clients that know no levels.
-    pub(crate) fn upgrade_notice(&self) -> Option<String> {
-        let step = self.lifecycle.joined()?.raft.upgrade().upgrade_step()?;
-        let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
-        (step == UpgradeStep::Finish).then(|| notice.to_owned())
-    }
-
     /// Returns the status for other parts of the member.
     pub fn status(&self) -> MemberStatus {
         self.status_and_problems().0
@@ -164,7 +156,9 @@ impl StatusReport {
             Some(Unfit::Starting) if !self.lifecycle.is_ready() => Err(format!(
                 "{name} has not read its data yet, or does not belong to a cluster yet"
             )),
-            Some(unfit) if !stale || unfit == Unfit::Stopping => Err(format!("{name} {unfit}")),
+            Some(unfit) if !stale || matches!(unfit, Unfit::Stopping | Unfit::BelowBaseLevel) => {
+                Err(format!("{name} {unfit}"))
+            }
             Some(_) | None => Ok(()),
         }
     }

@@ -4,7 +4,7 @@
 
 use common::{
     Client, Error,
-    protocol::{Feature, HistoryQuery, HistoryReply, JobOutcome, Query, QueryReply, Revert},
+    protocol::{HistoryQuery, HistoryReply, JobOutcome, Query, QueryReply, Revert},
     types::{Consistency, CountReply, GetReply, UndoPreview},
 };
 use raftnoded_base::{engine::Reader, limits::PAGE_BYTES};
@@ -47,10 +47,6 @@ impl Read for HistoryQuery {
         if let Self::At(..) | Self::PreviewUndo(_) | Self::Diff(_) = self {
             reading.check_date()?;
         }
-        // They predict what only that level does.
-        if let Self::PreviewUndo(_) | Self::PreviewDelete(_) = self {
-            reading.replica.check_level(self.since().level)?;
-        }
         Ok(reading.on_thread(self, || reading.view()).await?)
     }
 
@@ -70,10 +66,6 @@ impl Read for HistoryQuery {
                 let mut page = state_machine::list_changes(state, list, user, PAGE_BYTES)?;
                 page.staleness = view.staleness;
                 HistoryReply::Changes(page)
-            }
-            Self::PlanUndo(undo) if !Feature::SafeUndo.at_level(state_machine::level(state)?) => {
-                state_machine::check_level1_undo(state, undo)?;
-                HistoryReply::Plan(state_machine::plan_undo(state, undo)?)
             }
             Self::PlanUndo(undo) => {
                 HistoryReply::Plan(preview_undo(state, view, &undo.clone().into(), user)?.effects)

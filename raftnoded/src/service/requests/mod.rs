@@ -2,14 +2,13 @@
 //!
 //! | path | starts in | also uses |
 //! | --- | --- | --- |
-//! | a write | [`write`](mod@write) | [`reply_size`], [`admission`], [`script`], [`compat`], [`propose`], [`large_change`] |
+//! | a write | [`write`](mod@write) | [`reply_size`], [`admission`], [`script`], [`propose`], [`large_change`] |
 //! | a read | [`read`] | [`query`], [`history`], [`large_read`], [`erasure`], [`cache_reads`] |
 //! | a watch | [`watch`] | [`bitmap_events`] |
 
 pub(super) mod admission;
 mod bitmap_events;
 pub(super) mod cache_reads;
-mod compat;
 pub(super) mod erasure;
 mod history;
 pub(super) mod large_change;

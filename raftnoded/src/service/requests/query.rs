@@ -12,7 +12,7 @@
 
 use common::{
     Client, Error,
-    protocol::{Cache, CacheInfo, CacheInfos, Command, Feature, Query, QueryReply, etcd::Tenants},
+    protocol::{Cache, CacheInfo, CacheInfos, Command, Query, QueryReply, etcd::Tenants},
     types::{
         Consistency, CountReply, Entry, Get, GetManyReply, GetReply, KeptLog, OpenViewReply,
         Rejection, VIEW_IDLE,
@@ -282,9 +282,7 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             }
 
             // Only the leader knows how far the upload of a kept log is, so a follower leaves that query to it.
-            if let (Query::KeptLogs(_), Source::Follower { .. }) = (query, reading.source)
-                && reading.replica.consensus.has(Feature::KeptLogs)
-            {
+            if let (Query::KeptLogs(_), Source::Follower { .. }) = (query, reading.source) {
                 return Err(ASK_LEADER);
             }
 
@@ -353,10 +351,6 @@ async fn read_in_view(
 
 /// Fails if the cluster has no room for the command of a dry run. Only the leader knows that.
 fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> {
-    // Until an upgrade is finished, the leader may run a release without dry runs.
-    if !reading.replica.consensus.has(Feature::AtomicSettings) {
-        return Ok(());
-    }
     match reading.source {
         Source::Leader => admission::check(reading.replica, command),
         Source::Follower { .. } => Err(ASK_LEADER),

@@ -18,17 +18,16 @@ use std::{sync::Arc, time::Instant};
 
 use common::{
     Error,
-    protocol::{Command, Feature, Outcome},
+    protocol::{Command, Outcome},
     types::Tag,
 };
-use raftnoded_base::limits::{Scale, max_run};
+use raftnoded_base::limits::max_run;
 use raftnoded_state::state_machine::{self, Policy, cost::estimate};
 use sha2::{Digest, Sha256};
 
 use super::{
     admission::{self, Admission},
     cache_reads::CacheReads,
-    compat::{check_level1_undo, check_log_segment},
     large_change::LargeChanges,
     propose::propose,
     script::Rehearsals,
@@ -118,8 +117,6 @@ impl Writes {
         };
 
         let policy = self.policy(cost);
-        let may_need_much_memory =
-            uses.may_need_much_memory(policy.max_value_bytes, || replica.consensus.level());
 
         // All attempts share one audit line. The loop breaks only if the command has started a large change.
         let mut line = None;
@@ -171,11 +168,9 @@ impl Writes {
             // A few commands must first wait for, or look at, the stored data.
             if let Some(Prerequisite::Expiry) = prerequisite {
                 Box::pin(await_expiry(replica, call)).await?;
-            } else if let Some(Prerequisite::Level1Undo(undo)) = prerequisite {
-                Box::pin(check_level1_undo(replica, &self.budget, undo)).await?;
             }
-            if may_need_much_memory {
-                Box::pin(self.check_memory(command, policy)).await?;
+            if uses.deletes_prefix {
+                Box::pin(self.check_memory(command)).await?;
             }
 
             // Announce the command of an operator in the audit log, before it can have any effect.
@@ -227,7 +222,7 @@ impl Writes {
     /// Returns the settings of this leader that go into the log with a command. All members apply it with these.
     fn policy(&self, cost: Cost) -> Policy {
         let consensus = &self.replica.consensus;
-        let room = || match cost.growth {
+        let room = match cost.growth {
             Some(_) => consensus.free_space().room(),
             None => consensus.free_space().room_for_delete(),
         };
@@ -235,20 +230,15 @@ impl Writes {
         Policy {
             create_namespaces: self.node.config.auto_create_namespaces,
             max_value_bytes: self.node.bounds.max_value_bytes as u64,
-            room: consensus.has(Feature::Histories).then(room),
-            scale: if consensus.has(Feature::ScaledLimits) {
-                consensus.free_space().scale()
-            } else {
-                Scale::SMALL
-            },
+            room: Some(room),
+            scale: consensus.free_space().scale(),
         }
     }
 
     /// Rejects a command that would take too much memory with the stored data.
-    async fn check_memory(&self, command: &Command, policy: Policy) -> Result<(), Error> {
+    async fn check_memory(&self, command: &Command) -> Result<(), Error> {
         // A divisible command becomes a large change, which works in small pieces.
-        let shape = rules::of_command(command).shape();
-        if shape == Shape::Divisible && self.replica.consensus.has(Feature::Jobs) {
+        if rules::of_command(command).shape() == Shape::Divisible {
             return Ok(());
         }
 
@@ -257,7 +247,7 @@ impl Writes {
             let command = command.clone();
             move || {
                 let uses = rules::uses_of(&command);
-                estimate::check_memory(&*view, &uses, policy.max_value_bytes)
+                estimate::check_memory(&*view, &uses)
             }
         });
 
@@ -278,8 +268,7 @@ impl Writes {
             limit = max_run(bounds.max_value_bytes, scale);
         }
 
-        check_size("request", size, limit)?;
-        check_log_segment(&self.replica, &self.node, size)
+        check_size("request", size, limit)
     }
 }
 

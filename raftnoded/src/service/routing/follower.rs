@@ -4,7 +4,7 @@
 //! all reads that were waiting when it began.
 //!
 //! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
-//! changes or runs release 0.1, or a key has expired and the log does not say so yet.
+//! changes, or a key has expired and the log does not say so yet.
 
 use std::{
     sync::{

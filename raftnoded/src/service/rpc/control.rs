@@ -9,8 +9,8 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{
-        CheckStorage, Compare, Comparison, Control, ControlRequest, ControlResponse, Feature,
-        ListTopics, ShipLog, Shipped, StorageCheck,
+        CheckStorage, Compare, Comparison, Control, ControlRequest, ControlResponse, ListTopics,
+        ShipLog, Shipped, StorageCheck,
     },
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Leader,
@@ -110,14 +110,7 @@ impl Allowed {
 
 impl Control for Allowed {
     async fn status(self, _: Context) -> Result<MemberStatus, Error> {
-        let report = &self.local().status;
-        let mut status = report.status();
-
-        // A client that knows no feature levels cannot work out the next step of an upgrade, so tell it in words.
-        if !Feature::Levels.in_protocol(self.0.protocol) {
-            status.notices.extend(report.upgrade_notice());
-        }
-        Ok(status)
+        Ok(self.local().status.status())
     }
 
     async fn details(self, _: Context) -> Result<String, Error> {

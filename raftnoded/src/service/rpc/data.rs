@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use common::{
     Error,
-    protocol::{Command, DataRequest, DataResponse, Feature, Outcome, ReadIndex, Witness},
+    protocol::{Command, DataRequest, DataResponse, Outcome, ReadIndex, Witness},
     transport::{AwaitLeader, Welcome},
     types::{Leader, WatchReply, WatchRequest},
 };
@@ -18,7 +18,7 @@ use raftnoded_raft::Consensus;
 use raftnoded_state::state_machine::cost::estimate;
 use tarpc::context::Context;
 
-use super::{RpcConnection, old_clients};
+use super::RpcConnection;
 use crate::service::{
     access::need::Need,
     budget::{Account, Purpose, Reserved, size},
@@ -56,10 +56,7 @@ pub(super) fn answer(
     async move {
         let admitted = match admit(connection, &request) {
             Ok(admitted) => admitted,
-            Err(error) => {
-                let response = request.reject(error).downgrade(connection.protocol);
-                return (response, Reserved::default());
-            }
+            Err(error) => return (request.reject(error), Reserved::default()),
         };
 
         let service = &*connection.service;
@@ -85,13 +82,6 @@ pub(super) fn answer(
                 query,
             } => {
                 let call = connection.call(*on_behalf_of, &context);
-                if let Err(error) = old_clients::check_view(service, connection.protocol, query) {
-                    return (
-                        request.reject(error).downgrade(connection.protocol),
-                        reply_memory,
-                    );
-                }
-
                 let result = match service.joined() {
                     Some(joined) => {
                         let run = || joined.reads.read(&call, *consistency, query);
@@ -99,8 +89,6 @@ pub(super) fn answer(
                     }
                     None => Err(service.lifecycle().refusal(rules::of_query(query).limits())),
                 };
-                let result = result
-                    .and_then(|reply| old_clients::check_export(connection.protocol, query, reply));
 
                 service.local().statistics.count_error(&result);
                 DataResponse::Read(result)
@@ -225,13 +213,6 @@ async fn write(
             Box::pin(reserving).await?
         }
     };
-
-    if !Feature::KeptLogs.in_protocol(connection.protocol)
-        && let Command::ChangeSchedule(change) = command
-    {
-        // Boxed to keep the request's future small.
-        return Box::pin(old_clients::change_schedule(service, call, change)).await;
-    }
 
     let joined = service.joined_for_write(command)?;
     joined.writes.write(call, command).await

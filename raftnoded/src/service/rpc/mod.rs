@@ -1,11 +1,10 @@
 //! The requests of the native protocol. Most requests of the other protocols are translated to these.
 //!
 //! [`data`] answers writes, reads and watches. [`control`] answers the requests to a member itself, such as a change of
-//! the members. [`old_clients`] has what only clients of earlier releases need.
+//! the members.
 
 mod control;
 mod data;
-mod old_clients;
 
 use std::{sync::Arc, time::Instant};
 

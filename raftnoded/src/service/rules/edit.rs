@@ -5,7 +5,6 @@ use common::{
     protocol::{AddFloat, MoveKey},
     types::{Edit, Rename, ValueChange},
 };
-use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{Class, CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::{
@@ -53,24 +52,22 @@ impl CommandPayload for Edit {
                 | ValueChange::Merge(_) => Ok(()),
             }
         },
-        cost: |edit, uses| {
+        cost: |edit, _| {
             let adds = |bytes| Cost::adds(edit.key.len().saturating_add(bytes));
-            let (cost, least_size) = match &edit.change {
-                ValueChange::Append(bytes) => (adds(bytes.len()), 0),
+            match &edit.change {
+                ValueChange::Append(bytes) => adds(bytes.len()),
                 ValueChange::Overwrite { offset, bytes } => {
                     let gap = usize::try_from(*offset).unwrap_or(usize::MAX);
-                    (adds(gap.saturating_add(bytes.len())), *offset)
+                    adds(gap.saturating_add(bytes.len()))
                 }
                 ValueChange::SetFields { fields, .. } => {
-                    (adds(json_size(fields)).with_parts(fields.len()), 0)
+                    adds(json_size(fields)).with_parts(fields.len())
                 }
-                ValueChange::RemoveFields(names) => (Cost::REMOVES.with_parts(names.len()), 0),
-                ValueChange::IncrementField { field, .. } => (adds(field.len()), 0),
-                ValueChange::Merge(_) => (adds(HYPERLOGLOG), 0),
-                ValueChange::MergeKeys(keys) => (adds(HYPERLOGLOG).with_parts(keys.len()), 0),
-            };
-            uses(DataUse::Rewrites(&edit.namespace, &edit.key, least_size));
-            cost
+                ValueChange::RemoveFields(names) => Cost::REMOVES.with_parts(names.len()),
+                ValueChange::IncrementField { field, .. } => adds(field.len()),
+                ValueChange::Merge(_) => adds(HYPERLOGLOG),
+                ValueChange::MergeKeys(keys) => adds(HYPERLOGLOG).with_parts(keys.len()),
+            }
         },
         shape: |_| Shape::Whole,
         prerequisite: |_| None,
@@ -96,10 +93,7 @@ impl CommandPayload for Box<AddFloat> {
             Ok(add.key.len() + size)
         },
         rights: |add, user| user.write(&add.namespace, &add.key),
-        cost: |add, uses| {
-            uses(DataUse::Rewrites(&add.namespace, &add.key, 0));
-            Cost::adds(add.key.len() + add.field.as_ref().map_or(0, Bytes::len))
-        },
+        cost: |add, _| Cost::adds(add.key.len() + add.field.as_ref().map_or(0, Bytes::len)),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
@@ -118,10 +112,7 @@ impl CommandPayload for Rename {
             user.write(&rename.namespace, &rename.from)?;
             user.write(&rename.namespace, &rename.to)
         },
-        cost: |rename, uses| {
-            uses(DataUse::Rewrites(&rename.namespace, &rename.from, 0));
-            Cost::adds(rename.to.len()).with_class(Class::Work)
-        },
+        cost: |rename, _| Cost::adds(rename.to.len()).with_class(Class::Work),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
@@ -142,11 +133,7 @@ impl CommandPayload for Box<MoveKey> {
             user.write(&from.namespace, &from.key)?;
             user.write(&to.namespace, &to.key)
         },
-        cost: |step, uses| {
-            let MoveKey { from, to } = &**step;
-            uses(DataUse::Rewrites(&from.namespace, &from.key, 0));
-            Cost::adds(to.key.len()).with_class(Class::Work)
-        },
+        cost: |step, _| Cost::adds(step.to.key.len()).with_class(Class::Work),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,

@@ -30,7 +30,7 @@ impl CommandPayload for Undo {
         rights: |undo, user| user.write(&undo.namespace, &undo.target),
         cost: |_, _| cost_of_undo(),
         shape: |_| Shape::Plain,
-        prerequisite: |undo| Some(Prerequisite::Level1Undo(undo)),
+        prerequisite: |_| None,
         audit: |_| None,
         activity: |undo| {
             Label::write(

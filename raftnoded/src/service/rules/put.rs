@@ -56,8 +56,7 @@ impl CommandPayload for Touch {
             Ok(touch.key.len())
         },
         rights: |touch, user| user.write(&touch.namespace, &touch.key),
-        cost: |touch, uses| {
-            uses(DataUse::Rewrites(&touch.namespace, &touch.key, 0));
+        cost: |touch, _| {
             if expires_now(touch) {
                 return Cost::REMOVES;
             }

@@ -1,9 +1,6 @@
 //! The shapes of writes, and their prerequisites. The path of a write knows these instead of single commands.
 
-use common::{
-    protocol::{Undo, etcd},
-    types::LeaseId,
-};
+use common::{protocol::etcd, types::LeaseId};
 
 /// How the leader [admits](crate::service::requests::admission) a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,8 +24,6 @@ pub(crate) enum Prerequisite<'a> {
     Scripts,
     /// Expired keys must be removed. A purge would miss their values, and a history would get them later.
     Expiry,
-    /// A cluster at feature level 1 must be able to apply the undo in one piece.
-    Level1Undo(&'a Undo),
 }
 
 /// A lease that a command revokes.

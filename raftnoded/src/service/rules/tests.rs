@@ -82,11 +82,7 @@ fn a_run_has_the_cost_of_its_steps() {
     delete.previous = true;
     let put = Step::Put(Put::new("n", "c", "v"));
     let command = run(vec![overwrite(7), Step::Delete(delete), put]);
-    let expected = [
-        DataUse::Rewrites("n", &a, 7),
-        DataUse::Returns("n", &a),
-        DataUse::Returns("n", &b),
-    ];
+    let expected = [DataUse::Returns("n", &a), DataUse::Returns("n", &b)];
     assert_eq!(uses_of(&command), expected);
     let (cost, uses) = cost_of(&command);
     assert_eq!((cost.parts, uses.returned), (5, 2));

@@ -108,11 +108,7 @@ pub use commands::schedule::{
 };
 pub use commands::script::{ScriptId, script_id};
 pub use commands::settings::{describe_settings, preview_settings};
-pub use commands::undo::{
-    compat::{check_level1_undo, plan_undo},
-    plan_revert, preview_undo,
-    tally::UndoNeeds,
-};
+pub use commands::undo::{plan_revert, preview_undo, tally::UndoNeeds};
 pub use common::{
     protocol::Outcome,
     snapshot::{LAYOUT_VERSION, Position},
@@ -132,7 +128,7 @@ pub use derived::notifications::notified;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::globals::{
     OpenError, SUPPORTED_LEVEL, allows_value_files, applied, clock, count_leases_and_sessions,
-    date, initialize, level, membership, revision,
+    date, initialize, level, membership, predates_histories, revision,
 };
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};

@@ -55,8 +55,6 @@ pub(crate) struct TermProof<C> {
     own_id: u64,
     log: LogStore,
     progress: Arc<Progress>,
-    /// Returns whether all members understand the question.
-    is_supported: Box<dyn FnMut() -> bool + Send>,
     new_client: NewClient<C>,
     /// The membership from which `voters` were chosen.
     membership: Arc<StoredMembership>,
@@ -66,23 +64,16 @@ pub(crate) struct TermProof<C> {
 }
 
 impl<C: AskTerm> TermProof<C> {
-    /// Once `is_supported` has returned true, it is not called again.
     pub(crate) fn new(
         own_id: u64,
         log: LogStore,
         progress: Arc<Progress>,
-        is_supported: impl Fn() -> bool + Send + 'static,
         new_client: impl Fn(u64, &MemberInfo) -> C + Send + 'static,
     ) -> Self {
-        let mut was_supported = false;
         Self {
             own_id,
             log,
             progress,
-            is_supported: Box::new(move || {
-                was_supported = was_supported || is_supported();
-                was_supported
-            }),
             new_client: Box::new(new_client),
             membership: Arc::default(),
             voters: Vec::new(),
@@ -93,7 +84,7 @@ impl<C: AskTerm> TermProof<C> {
     /// Waits until the state contains everything that was acknowledged or read before this call. Returns false if the
     /// voters cannot prove that. It is safe to cancel, and has no timeout.
     pub(crate) async fn confirm(&mut self, raft: &RaftHandle) -> bool {
-        let Some((term, membership)) = leading(raft).filter(|_| (self.is_supported)()) else {
+        let Some((term, membership)) = leading(raft) else {
             // Close the connections, which only a leader needs.
             self.choose(Arc::default());
             return false;

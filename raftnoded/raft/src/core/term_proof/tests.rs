@@ -151,7 +151,7 @@ impl Leader {
     fn proof(&self, answer: watch::Receiver<Option<u64>>) -> TermProof<Delayed> {
         let (log, progress) = (self.log.clone(), Arc::clone(&self.progress));
         let new_client = move |_, _: &MemberInfo| Delayed(answer.clone());
-        TermProof::new(1, log, progress, || true, new_client)
+        TermProof::new(1, log, progress, new_client)
     }
 
     /// Returns the result of a proof whose voters answer with a `term`, once `race` has run.

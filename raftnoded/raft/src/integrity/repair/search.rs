@@ -85,7 +85,7 @@ pub async fn search(
         }
         if let OwnLog::Damaged(log) = fetch.log {
             for donor in &mut donors {
-                // A member of an earlier release refuses this, but may still send its state.
+                // A member that cannot send the entries may still send its state.
                 match fetch.fill_holes(log, donor).await {
                     Ok(()) => _ = have_sent_entries.insert(donor.id),
                     Err(Obstacle { reason, .. }) => {

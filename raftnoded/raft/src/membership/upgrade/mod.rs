@@ -1,6 +1,6 @@
 //! Raises the feature level of a cluster, and keeps entries of a higher level out of its log.
 //!
-//! raftnode 0.1 acknowledges any entry, and stops when it cannot apply one. So the level is raised in
+//! A member acknowledges any entry, and stops when it cannot apply one. So the level is raised in
 //! three steps, while the membership cannot change:
 //!
 //! 1. Every member, learners included, says that it supports the level.
@@ -13,6 +13,17 @@
 //! A leader whose directory requires more than the cluster has takes all steps without a request. That
 //! resumes an interrupted upgrade. It also starts a new cluster at the latest level, because the
 //! directories of its founders require it.
+//!
+//! # The base level
+//!
+//! No member serves data below [`BASE_LEVEL`], so a leader proposes that level by itself. It skips the first two steps,
+//! because a member may be dead. That is safe:
+//!
+//! - A program without that level refuses each [hello](crate::peer::protocol::PEER_PROTOCOL) of this one. So it gets no
+//!   entry from this leader, and the majority that commits the entry can apply it.
+//! - That program cannot lead afterwards, because its log lacks the entry.
+//! - Each directory requires the base level before consensus starts, so this member cannot go back.
+//! - The level is an ordinary entry. Whatever logs the members stopped with, all apply the older entries at the old level.
 
 pub(crate) mod nodes;
 
@@ -23,7 +34,7 @@ use std::{
 
 use common::{
     Error,
-    protocol::Command,
+    protocol::{BASE_LEVEL, Command},
     types::{FeatureLevel, Problem, ProblemCode},
 };
 use parking_lot::Mutex;
@@ -35,6 +46,7 @@ use tokio_util::sync::CancellationToken;
 use super::changes::Changes;
 use crate::{
     core::{batching::LateAnswer, consensus::Consensus},
+    peer::protocol::Reply,
     types::{MemberInfo, caller::Answer, errors::ProposeError},
 };
 use nodes::{Obstacle, RequiredLevel};
@@ -103,6 +115,26 @@ impl Upgrade {
         Some(Problem::new(ProblemCode::UpgradeFailed, message))
     }
 
+    /// Returns the reply for a member whose release lacks the base level. As a leader, it would never raise the level.
+    ///
+    /// Only its answer to a probe tells such a member from one of 0.6. A member that gives no answer soon passes, because
+    /// safety does not depend on this check.
+    pub(crate) async fn reject_outdated(&self, caller: u64, own_name: &str) -> Option<Reply> {
+        let caller = [self.consensus.effective_members().remove(&caller)?];
+        let probing = nodes::probe(self.consensus.keys(), &caller, BASE_LEVEL);
+        let probed = tokio::time::timeout(self.consensus.timeouts().reply(), probing).await;
+        let Ok(Err(Obstacle::Outdated { name, .. })) = probed else {
+            return None;
+        };
+
+        let message = format!(
+            "{own_name} runs raftnode {}, which works only with members of 0.6 or later; stop {name}, and start it \
+             with the new program",
+            env!("CARGO_PKG_VERSION")
+        );
+        Some(Reply::Refused { message })
+    }
+
     /// Proposes an entry for which [`Self::is_at_level`] does not hold.
     pub(super) async fn propose_during_upgrade(
         &self,
@@ -124,6 +156,10 @@ impl Upgrade {
                 .await
                 .map_err(ProposeError::Rejected)?;
         }
+        if !self.consensus.wait_for_level(BASE_LEVEL, until).await {
+            return Err(ProposeError::NoQuorum);
+        }
+
         let _turn =
             match check_entry(&entry, self.consensus.level()).map_err(ProposeError::Rejected)? {
                 Some(level) => Some(
@@ -178,13 +214,17 @@ impl Upgrade {
                 self.attempted.cancel();
             }
             // A founder that restarts before it has noted its cluster has lost the requirement.
-            let mut result = nodes::require_here(&self.required, level).await;
+            let mut result = nodes::require_here(&self.required, level.max(BASE_LEVEL)).await;
             let mut step = None;
             if self.consensus.leads() && level < SUPPORTED_LEVEL {
-                if self.required.get() > level {
+                if self.required.get() > level.max(BASE_LEVEL) {
                     result = self.resume_upgrade().await;
-                    self.attempted.cancel();
                 }
+                // A member that blocks a higher level must not keep the cluster from serving.
+                if !self.consensus.has_level(BASE_LEVEL) {
+                    result = result.and(self.rise_to_base_level().await);
+                }
+                self.attempted.cancel();
                 step = Some(self.probe_members().await);
             }
             let is_done = level == SUPPORTED_LEVEL && result.is_ok();
@@ -217,8 +257,7 @@ impl Upgrade {
     /// Raises the cluster to the level that this member's directory requires. The error is the reason.
     async fn resume_upgrade(&self) -> Result<(), String> {
         let level = self.required.get();
-        // A new leader may not have applied the entry yet. A lost majority has another alarm.
-        if self.consensus.confirm_leadership().await.is_err() || self.consensus.level() >= level {
+        if !self.must_raise(level).await {
             return Ok(());
         }
         // Without the turn, so that an operator can remove a member that does not answer.
@@ -228,6 +267,24 @@ impl Upgrade {
             .prepare_members(level)
             .await
             .map_err(|error| error.to_string())?;
+        self.propose_level(level).await
+    }
+
+    /// Raises the cluster to the base level. A majority is enough. The error is the reason.
+    async fn rise_to_base_level(&self) -> Result<(), String> {
+        if !self.must_raise(BASE_LEVEL).await {
+            return Ok(());
+        }
+        self.propose_level(BASE_LEVEL).await
+    }
+
+    /// Returns whether this member leads a cluster that lacks a level. A lost majority has another alarm.
+    async fn must_raise(&self, level: FeatureLevel) -> bool {
+        // A new leader may not have applied the entry yet.
+        self.consensus.confirm_leadership().await.is_ok() && !self.consensus.has_level(level)
+    }
+
+    async fn propose_level(&self, level: FeatureLevel) -> Result<(), String> {
         let command = Command::RaiseLevel(level);
         let entry = state_machine::encode(&command, None, Policy::default(), Author::default());
         match self
@@ -277,15 +334,18 @@ mod tests {
         let entry =
             |command| state_machine::encode(&command, None, Policy::default(), Author::default());
         let mut put = entry(Put::new("n", "k", "v").into());
-        assert_eq!(check_entry(&put, 0), Ok(None));
-        put[0] += 1;
-        let error = check_entry(&put, 0).unwrap_err();
+        assert_eq!(check_entry(&put, BASE_LEVEL), Ok(None));
+
+        let next = BASE_LEVEL + 1;
+        let raise = entry(Command::RaiseLevel(next));
+        assert_eq!(check_entry(&raise, BASE_LEVEL), Ok(Some(next)));
+        assert_eq!(check_entry(&raise, next), Ok(None));
+
+        // The first byte of an entry names its level.
+        put[0] = raise[0];
+        let error = check_entry(&put, BASE_LEVEL).unwrap_err();
         assert!(error.to_string().contains("`raftctl upgrade finish`"));
         assert!(!error.is_retryable());
-        assert_eq!(check_entry(&put, 1), Ok(None));
-
-        let raise = entry(Command::RaiseLevel(1));
-        assert_eq!(check_entry(&raise, 0), Ok(Some(1)));
-        assert_eq!(check_entry(&raise, 1), Ok(None));
+        assert_eq!(check_entry(&put, next), Ok(None));
     }
 }

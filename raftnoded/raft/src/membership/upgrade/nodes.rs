@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use common::{Error, transport::describe_io_error, types::FeatureLevel};
+use common::{Error, protocol::BASE_LEVEL, transport::describe_io_error, types::FeatureLevel};
 use futures::future::join_all;
 use raftnoded_base::{process::failure::Failure, tls::Keys};
 use raftnoded_state::state_machine::SUPPORTED_LEVEL;
@@ -138,7 +138,7 @@ pub(crate) async fn prepare_founders(
 ) -> Result<(), String> {
     let mut others = founders.to_vec();
     others.retain(|founder| founder.name != own.name);
-    for level in (1..=SUPPORTED_LEVEL).rev() {
+    for level in (BASE_LEVEL..=SUPPORTED_LEVEL).rev() {
         match require(keys, &others, level).await {
             Ok(()) => return require_here(required, level).await,
             Err(Obstacle::Outdated { .. }) => {}

@@ -98,7 +98,7 @@ pub async fn ask(
         .map(|(_, reply)| reply)
 }
 
-/// Asks a member for its standing. One that is starting has none, nor has one of a release before 0.6.
+/// Asks a member for its standing. One that is starting has none.
 pub(crate) async fn describe(
     keys: Option<&Keys>,
     address: &str,
@@ -170,7 +170,8 @@ pub(crate) async fn identify(
     }
 }
 
-/// Finds out what has an address where a request failed with `error`. It may be a client port of raftnode 0.1.
+/// Finds out what has an address where a request failed with `error`. It may be the client port of a closed cluster, which
+/// redirects only over TLS.
 pub(crate) async fn no_peer_port(keys: Option<&Keys>, address: &str, error: io::Error) -> Found {
     use io::ErrorKind::{
         ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,

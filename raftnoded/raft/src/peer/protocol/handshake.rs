@@ -19,11 +19,11 @@ use crate::{
     types::{MemberId, MemberInfo, codec::WireLogId},
 };
 
-/// The highest version of this protocol. A hello has the lowest version that knows its request, so members
-/// of different releases work together.
+/// The version of this protocol, which each hello has. Members of 0.5 and earlier refuse it. So they never vote for this
+/// member, and never acknowledge its entries.
 pub const PEER_PROTOCOL: u32 = 10;
 
-/// The versions that this program accepts.
+/// The versions that this program accepts. A hello of 0.6 has the first version that knew its request.
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
 
 /// "RNP1".
@@ -40,7 +40,7 @@ pub enum Channel {
     Snapshot,
     /// Nothing. The connection breaks when the process ends.
     Watch,
-    /// Another [`Hello`], at any later time. Only releases before 0.5 open it.
+    /// Unused. It keeps the positions of the later variants.
     Standby,
     /// One snapshot for the caller, which [repairs](crate::integrity::repair) its state. It must have the entry
     /// `index`.
@@ -61,9 +61,14 @@ impl Hello {
     pub fn new(request: Request) -> Self {
         Self {
             magic: MAGIC,
-            protocol: request.version(),
+            protocol: PEER_PROTOCOL,
             request,
         }
+    }
+
+    /// Returns whether the sender may run 0.5 or earlier. The hellos of 0.6 look the same.
+    pub(crate) fn may_be_outdated(&self) -> bool {
+        self.protocol < PEER_PROTOCOL
     }
 
     /// Returns why this node, `me`, cannot talk to the sender.
@@ -111,16 +116,15 @@ pub enum Request {
         term: u64,
         acknowledged: WireLogId,
     },
-    /// Asks whether a node supports a feature level. Only a node that does not replies
-    /// [`Reply::Refused`], as raftnode 0.1 does.
+    /// Asks whether a node supports a feature level. Only a node that does not replies [`Reply::Refused`].
     Level(LevelRequest),
-    /// Checks the link to a member of a cluster.
+    /// Unused. It keeps the positions of the later variants.
     Check { cluster: u128, to: u64 },
     /// Asks a member about its log or its state.
     Compare { to: MemberId, question: Question },
     /// Tells any member that the data of this one differs from that of a majority.
     Differs(MemberId),
-    /// Like `Check`, and asks for the space of the member.
+    /// Checks the link to a member of a cluster, and asks for its space.
     Measure { cluster: u128, to: u64 },
     /// Asks a member for its [`Standing`].
     Describe,
@@ -140,38 +144,6 @@ pub enum Request {
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
-}
-
-impl Request {
-    /// Returns the first protocol version that has this request.
-    fn version(&self) -> u32 {
-        match self {
-            Self::Describe
-            | Self::Chosen { .. }
-            | Self::Endorse(_)
-            | Self::Introduce { .. }
-            | Self::Succeeds(_) => 10,
-            Self::Open {
-                channel: Channel::Entries(_),
-                ..
-            } => 9,
-            Self::Open {
-                channel: Channel::State { .. },
-                ..
-            } => 8,
-            Self::Open { .. }
-            | Self::Identify
-            | Self::Join(_)
-            | Self::Admit(_)
-            | Self::UpdateAddresses(_)
-            | Self::Dismiss(_)
-            | Self::LogLost { .. }
-            | Self::Unknown => 5,
-            Self::Level(_) => 6,
-            Self::Check { .. } => 7,
-            Self::Compare { .. } | Self::Differs(_) | Self::Measure { .. } => 8,
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,22 +191,22 @@ pub enum Reply {
     Removed {
         by: String,
     },
-    /// The hello came to the port for clients. raftnode 0.1 closes the connection instead.
+    /// The hello came to the port for clients.
     ClientPort {
         name: String,
         peer_address: String,
     },
-    /// The link works.
+    /// Unused. It keeps the positions of the later variants.
     Checked {
-        /// The wall clock of the member, since 1970.
         date: Duration,
-        /// The voters to which it cannot connect.
         unreachable: Vec<u64>,
     },
     Compared(Answer),
-    /// The fields of `Checked`, and the space of the member.
+    /// The link works.
     Measured {
+        /// The wall clock of the member, since 1970.
         date: Duration,
+        /// The voters to which it cannot connect.
         unreachable: Vec<u64>,
         capacity: Capacity,
     },

@@ -21,7 +21,7 @@ pub enum ControlRequest {
         to: u64,
         last: Option<WireLogId>,
     },
-    /// Asks for the term of the receiver's vote. It needs [`Feature::Witnesses`](common::protocol::Feature).
+    /// Asks for the term of the receiver's vote.
     Term,
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum SnapshotFrame {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotReply {
     Installed(WireVote),
-    /// The refusal of a member whose state lacks [`Feature::RefusalCodes`](common::protocol::Feature).
+    /// The refusal of a member of 0.6 that has no state yet, and so does not know that the leader reads codes.
     Failed {
         message: String,
     },

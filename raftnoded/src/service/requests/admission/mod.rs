@@ -16,11 +16,7 @@
 
 pub(crate) mod caches;
 
-use common::{
-    Error,
-    protocol::{Command, Feature},
-    types::Tag,
-};
+use common::{Error, protocol::Command, types::Tag};
 use raftnoded_raft::{FreeSpace, Reservation};
 use raftnoded_state::state_machine::{self, Class, NetEffect};
 
@@ -118,7 +114,7 @@ fn decide_when_full(
     // A rehearsal can show that the write fits after all, but only if the write is applied as a whole.
     let shape = rules::of_command(command).shape();
     let is_whole = matches!(shape, Shape::Whole | Shape::Run { is_whole: true });
-    if is_whole && replica.consensus.has(Feature::Scripts) {
+    if is_whole {
         return Ok(Admission::Rehearse(None, NetAdmission::of_whole(cost)));
     }
     Err(full)

@@ -170,7 +170,7 @@ impl Stage<'_, '_> {
 
     /// Returns whether the cluster has a feature.
     pub fn has(&self, feature: Feature) -> bool {
-        self.store.has(feature)
+        feature.at_level(self.store.level)
     }
 
     /// Returns a page of keys. A missing namespace has none.

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, Outcome},
+    protocol::Outcome,
     types::{Delete, DeletePrefix, DeleteReply, WatchTarget},
 };
 use raftnoded_base::engine::{EngineError, Record};
@@ -18,6 +18,7 @@ use crate::state_machine::context::{lookup, meter::check_reply};
 use crate::state_machine::derived::history::{self, recorder, retention};
 use crate::state_machine::derived::{cache, quota};
 use crate::state_machine::layout::entry::{self, Found, size};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::large_change::Task;
 use crate::state_machine::layout::namespace;

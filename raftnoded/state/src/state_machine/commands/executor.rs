@@ -10,10 +10,10 @@
 //! | the size of changes is limited | no | if atomic | for the whole script |
 //! | steps on one collection are joined | | yes | no |
 
-use common::protocol::Feature;
 use raftnoded_base::limits::MAX_REPLY;
 
 use crate::state_machine::context::meter::check_limit;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::{Store, net};
 

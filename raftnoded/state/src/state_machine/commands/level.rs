@@ -4,10 +4,11 @@
 //! depend on a [`Feature`], and the old behaviour stays for lower levels. Level 0 has no record, because
 //! raftnode 0.1 rejects unknown keys. All changes between two releases share one level.
 
-use common::{protocol::Feature, types::FeatureLevel};
+use common::types::FeatureLevel;
 use raftnoded_base::engine::EngineError;
 
 use crate::state_machine::derived::history;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, namespace, record};
 use crate::state_machine::store::Store;
 

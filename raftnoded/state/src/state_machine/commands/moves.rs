@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Feature, MoveKey},
+    protocol::MoveKey,
     types::{Condition, PutReply, Rename, RenameReply},
 };
 
@@ -15,6 +15,7 @@ use super::put;
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::log::{Link, Stamp};
 use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;

@@ -5,7 +5,7 @@
 //! [`Upkeep::Reclaim`](crate::state_machine::Upkeep::Reclaim) until all entries are removed.
 
 use common::{
-    protocol::{EvictionPolicy, Feature, NoteReads, Notified, SetEviction, SetNotifications},
+    protocol::{EvictionPolicy, NoteReads, Notified, SetEviction, SetNotifications},
     types::{
         Change, CreateNamespace, DeleteNamespace, DeleteReply, EventKind, NamespaceInfo, Rejection,
         SetNamespace,
@@ -16,6 +16,7 @@ use raftnoded_base::engine::RawKey;
 use super::collections::hash;
 use crate::state_machine::derived::quota::{self, Hidden};
 use crate::state_machine::derived::{cache, erasure};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record;

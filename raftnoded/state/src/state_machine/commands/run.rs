@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Command, Effects, ExpiringWrite, Fault, Feature, Lookup, Outcome, Run, RunReply, Step,
-        StepResult, StepsReply, TypedPut,
+        Command, Effects, ExpiringWrite, Fault, Lookup, Outcome, Run, RunReply, Step, StepResult,
+        StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
@@ -19,6 +19,7 @@ use super::{
     float, moves, put, script, txn,
 };
 use crate::state_machine::context::{bits, elements::State, lookup, meter::Meter};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{globals::clock, proposal::Policy, record::Life};
 use crate::state_machine::reads::filter;
 use crate::state_machine::refusal::StoreError;

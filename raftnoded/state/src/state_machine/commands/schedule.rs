@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use common::{
-    protocol::{ChangeKeptLog, Feature, Inventory, KeptLogChange, SetInventory},
+    protocol::{ChangeKeptLog, Inventory, KeptLogChange, SetInventory},
     types::{
         ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup,
         Schedule, ScheduleChange, ScheduleSettings,
@@ -23,6 +23,7 @@ use raftnoded_base::engine::{EngineError, Reader, Record};
 use raftnoded_base::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
 use serde::{Deserialize, Serialize};
 
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record;

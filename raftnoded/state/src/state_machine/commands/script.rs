@@ -3,10 +3,11 @@
 //! The texts are replicated, so that a client can load a script through one member and call it through another.
 //! They are a cache, as in Redis: a client sends a text again if it is missing.
 
-use common::protocol::{Feature, TextChange};
+use common::protocol::TextChange;
 use raftnoded_base::engine::{EngineError, Reader, Slice};
 use raftnoded_base::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS, SCRIPT_OVERHEAD};
 
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::store::Store;

@@ -96,20 +96,6 @@ pub fn preview_settings(
 ) -> Result<SettingsPreview, StoreError> {
     let (name, mut store) = (change.name(), Store::new(view)?);
 
-    // Refuse the change if the cluster lacks the feature level for one of its parts.
-    let parts = change.parts();
-    let levels = parts
-        .iter()
-        .filter(|part| !part.ends_history())
-        .map(|part| part.since().level);
-    if let Some(needed) = levels.max().filter(|needed| *needed > store.level) {
-        let reason = format!(
-            "the request needs feature level {needed}, and the cluster has {}",
-            store.level
-        );
-        return Err(Error::UpgradeRequired { reason }.into());
-    }
-
     // Act as the next log entry. The batch of this store is never written.
     store.index = revision(view)? + 1;
     store.date = date;

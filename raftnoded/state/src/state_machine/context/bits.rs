@@ -4,7 +4,7 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitLookup, BitSpan, Fault, Feature},
+    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitLookup, BitSpan, Fault},
     types::{Element, Entry, ValueType},
 };
 use raftnoded_base::engine::{EngineError, Reader};
@@ -14,6 +14,7 @@ use super::{
     elements::{Elements, State},
     meter::{Meter, check_limit, check_reply},
 };
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{collection, entry::Found, globals::level, record::scan};
 use crate::state_machine::refusal::StoreError;
 

@@ -1,13 +1,11 @@
 //! The facts about the current log entry.
 
-use common::{
-    protocol::Feature,
-    types::{FeatureLevel, Rejection},
-};
+use common::types::{FeatureLevel, Rejection};
 use raftnoded_base::engine::{Batch, EngineError, RawKey, Reader, Slice};
 use raftnoded_base::limits::{PIECE_KEYS, RUN_WORK};
 
 use super::{locks::Locks, meter::Meter};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::globals::{clock, level};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Policy;
@@ -65,7 +63,7 @@ impl<'a> Context<'a> {
     }
 
     /// Returns whether the feature level of the state has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
         feature.at_level(self.level)
     }
 

@@ -18,12 +18,12 @@
 
 use std::time::Duration;
 
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::{DATE_JITTER_MS, MAX_CLOCK_SKEW, MAX_DATE_GAPS, MAX_DATE_JUMPS};
 use serde::{Deserialize, Serialize};
 
 use super::current::Context;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::time::{self, Epoch};

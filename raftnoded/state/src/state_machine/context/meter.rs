@@ -4,7 +4,7 @@
 //! that are read and written, and more for those that are parsed. It also counts the bytes that stay in memory.
 //!
 //! Each command has a meter, which is checked after each of its steps. With
-//! [`Feature::CostLimits`](common::protocol::Feature::CostLimits), a [`Run`](common::types::Run) ends early when it has
+//! [`Feature::CostLimits`](crate::state_machine::layout::feature::Feature::CostLimits), a [`Run`](common::types::Run) ends early when it has
 //! done enough work, and an atomic command that costs too much is rejected. A step on a collection also has a meter of
 //! its own, which rejects it at once. Its work is then added to that of the command.
 //!

@@ -35,13 +35,14 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
-use common::protocol::{CacheInfo, CacheInfos, EvictionPolicy, Feature, NoteReads};
+use common::protocol::{CacheInfo, CacheInfos, EvictionPolicy, NoteReads};
 use raftnoded_base::engine::{Batch, EngineError, RawKey, Reader};
 use raftnoded_base::limits::{CACHED_KEY_BYTES, MAX_CHANGED, PIECE_KEYS};
 
 use super::parts;
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::Found;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{

@@ -14,7 +14,6 @@
 //! - Only a state with [`Feature::Erasure`] has these records. Watches and backups need none.
 
 use bytes::Bytes;
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::SWEEP_DELAY;
 use serde::{Deserialize, Serialize};
@@ -22,6 +21,7 @@ use siphasher::sip::SipHasher13;
 
 use super::events::{Erased, Events};
 use crate::state_machine::context::Context;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{globals::clock, keys::Key, proposal::Upkeep, record};
 
 /// The progress of erasing, in revisions.

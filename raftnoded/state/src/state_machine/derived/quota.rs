@@ -14,10 +14,7 @@
 
 use std::collections::BTreeMap;
 
-use common::{
-    protocol::Feature,
-    types::{NamespaceSettings, Put, Quota, Rejection},
-};
+use common::types::{NamespaceSettings, Put, Quota, Rejection};
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::{
     INDEX_WORK, MIN_QUOTA_OVERDRAFT_BYTES, MIN_QUOTA_OVERDRAFT_KEYS, OVERDRAFT_DIVISOR,
@@ -30,6 +27,7 @@ use super::{
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::{self, Found, size};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::layout::{deadlines, lease};

@@ -1,7 +1,6 @@
 //! The records that exist once, and the first state.
 
 use common::{
-    protocol::Feature,
     snapshot::{LAYOUT_VERSION, Position},
     types::FeatureLevel,
 };
@@ -9,14 +8,15 @@ use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
 use raftnoded_base::process::failure::{DATA, Failure};
 
 use super::{
+    feature::Feature,
     keys::{self, Key},
     namespace,
     record::{self, scan},
     time::Epoch,
 };
 
-/// The highest level of this program.
-pub const SUPPORTED_LEVEL: FeatureLevel = 5;
+/// The highest level of this program. It differs from level 5 only by barring the programs of 0.6.
+pub const SUPPORTED_LEVEL: FeatureLevel = 6;
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
@@ -97,6 +97,11 @@ pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
     Ok(record::find(reader, Key::Level)?.unwrap_or(0))
 }
 
+/// Returns whether a state is from a time when no namespace could have a history.
+pub fn predates_histories(reader: &dyn Reader) -> Result<bool, EngineError> {
+    Ok(!Feature::Histories.at_level(level(reader)?))
+}
+
 /// Returns whether the level of a state allows RocksDB to keep large values in files of their own. It takes a lookup
 /// of the records.
 pub fn allows_value_files(lookup: &dyn Fn(&[u8]) -> Option<Slice>) -> bool {
@@ -104,5 +109,3 @@ pub fn allows_value_files(lookup: &dyn Fn(&[u8]) -> Option<Slice>) -> bool {
     let level = stored.and_then(|stored| record::decode(Key::Level, &stored).ok());
     level.is_some_and(|level| Feature::ValueFiles.at_level(level))
 }
-
-const _: () = assert!(Feature::LATEST.at_level(SUPPORTED_LEVEL));

@@ -2,12 +2,12 @@
 
 use common::{
     Error,
-    protocol::Feature,
     types::{Grant, Rejection},
 };
 use raftnoded_base::engine::{Batch, EngineError, Reader, Scan};
 
 use super::{
+    feature::Feature,
     globals::level,
     keys::{self, Key, NamespaceId},
     record::{self, LeaseRecord, scan},

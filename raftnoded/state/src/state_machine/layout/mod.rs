@@ -19,10 +19,12 @@
 //! | [`pieces`] | Large replies. |
 //! | [`record`] | The values of the engine. |
 //! | [`keys`] | The keys of the engine. |
+//! | [`feature`] | What each feature level has changed. |
 
 pub(super) mod collection;
 pub(super) mod deadlines;
 pub(super) mod entry;
+pub(super) mod feature;
 pub(super) mod globals;
 pub mod keys;
 pub(super) mod large_change;

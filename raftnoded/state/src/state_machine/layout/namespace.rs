@@ -1,14 +1,12 @@
 //! Finds the records of namespaces.
 
 use bytes::Bytes;
-use common::{
-    protocol::Feature,
-    types::{FeatureLevel, NamespaceSettings, Rejection},
-};
+use common::types::{FeatureLevel, NamespaceSettings, Rejection};
 use raftnoded_base::engine::{Batch, EngineError, Reader};
 use raftnoded_base::limits::MANY_KEYS;
 
 use super::{
+    feature::Feature,
     keys::{Key, NamespaceId},
     record::{self, DroppedRecord, NamespaceRecord},
 };

@@ -4,8 +4,8 @@
 //! version: u8, time: u64, date: u64 (little-endian), then in postcard: Head, and for a write Command
 //! ```
 //!
-//! The version names the lowest feature level that has the head and the command. So an entry of an earlier
-//! release keeps its bytes at every level.
+//! The version names the feature level that the entry needs. A new entry needs at least the base level, and old logs
+//! have lower versions.
 //!
 //! The leader stamps time and date when it proposes the entry. The time is the clock of the cluster
 //! in milliseconds. The [date](crate::state_machine::context::date) is the one that a majority of the wall clocks has
@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Command, FIRST_COMMAND_VERSION, Feature, decode_sharing},
+    protocol::{BASE_LEVEL, Command, FIRST_COMMAND_VERSION, decode_sharing},
     transport::Appender,
     types::{FeatureLevel, Tag},
 };
@@ -41,26 +41,23 @@ type Rehearsed = (u64, u64);
 enum Head {
     Write(Write),
     Upkeep(Upkeep),
-    /// A write with [`Policy::room`]. It needs [`Feature::Histories`].
+    /// A write with [`Policy::room`].
     WriteWithRoom(Write, u64),
-    /// A write with any room, and with the effects of scripts. It needs [`Feature::Scripts`].
+    /// A write with any room, and with the effects of scripts.
     Rehearsed(Write, Option<u64>, Rehearsed),
-    /// Any write, and then its [`Policy::scale`]. It needs [`Feature::ScaledLimits`].
+    /// Any write, and then its [`Policy::scale`].
     Scaled(Write, Option<u64>, Option<Rehearsed>, u64),
 }
 
 impl Head {
-    /// Returns the oldest form that has all fields of a write, and the feature that it needs.
-    fn of_write(write: Write, rehearsed: Option<Rehearsed>) -> (Self, Feature) {
+    /// Returns the shortest form that has all fields of a write.
+    fn of_write(write: Write, rehearsed: Option<Rehearsed>) -> Self {
         let Write(_, Policy { room, scale, .. }, _) = write;
         match (room, rehearsed) {
-            _ if scale != Scale::SMALL => {
-                let head = Self::Scaled(write, room, rehearsed, scale.get());
-                (head, Feature::ScaledLimits)
-            }
-            (_, Some(rehearsed)) => (Self::Rehearsed(write, room, rehearsed), Feature::Scripts),
-            (Some(room), None) => (Self::WriteWithRoom(write, room), Feature::Histories),
-            (None, None) => (Self::Write(write), Feature::Base),
+            _ if scale != Scale::SMALL => Self::Scaled(write, room, rehearsed, scale.get()),
+            (_, Some(rehearsed)) => Self::Rehearsed(write, room, rehearsed),
+            (Some(room), None) => Self::WriteWithRoom(write, room),
+            (None, None) => Self::Write(write),
         }
     }
 }
@@ -72,10 +69,10 @@ pub struct Policy {
     pub create_namespaces: bool,
     /// The maximum size of a value that an [`Edit`](common::types::Edit) makes.
     pub max_value_bytes: u64,
-    /// The free memory that a history or an undo may take. It needs [`Feature::Histories`].
+    /// The free memory that a history or an undo may take.
     #[serde(skip)]
     pub room: Option<u64>,
-    /// The factor for the limits of an atomic command. A larger one than the default needs [`Feature::ScaledLimits`].
+    /// The factor for the limits of an atomic command.
     #[serde(skip)]
     pub scale: Scale,
 }
@@ -164,25 +161,15 @@ pub enum Upkeep {
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
     pub fn encode(&self) -> Vec<u8> {
-        let feature = match self {
-            Self::Reclaim { .. } | Self::Expire { .. } => Feature::Base,
-            Self::Trim { .. } => Feature::Histories,
-            Self::Sweep { .. } => Feature::Erasure,
-            Self::Advance { .. } | Self::Decide { .. } | Self::Unspare { .. } => Feature::Jobs,
-            Self::Jump { .. } => Feature::Dates,
-            Self::Evict { .. } => Feature::Caches,
-            Self::Release { .. } => Feature::KeptParts,
-        };
-        encode_head(feature.level(), &Head::Upkeep(self.clone()), 0)
+        encode_head(BASE_LEVEL, &Head::Upkeep(self.clone()), 0)
     }
 }
 
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let (head, feature) = Head::of_write(Write(tag, policy, author), None);
-    let level = command.since().and(feature).level;
-    extend(encode_head(level, &head, size), command)
+    let head = Head::of_write(Write(tag, policy, author), None);
+    extend(encode_head(command.since().level, &head, size), command)
 }
 
 /// Returns the log entry of a rehearsed write, with its time and date.
@@ -196,9 +183,8 @@ pub(crate) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
             command,
         } => {
             let write = Write(*tag, *policy, proposal.author);
-            let (head, feature) = Head::of_write(write, Some((*fingerprint, index)));
-            let level = command.since().and(feature).level;
-            extend(encode_head(level, &head, 0), command)
+            let head = Head::of_write(write, Some((*fingerprint, index)));
+            extend(encode_head(command.since().level, &head, 0), command)
         }
     };
     stamp(&mut encoded, proposal.now, proposal.date);

@@ -1,14 +1,10 @@
 //! Estimates of what a command will need, before it enters the log. They follow from its [`DataUse`]s of stored data.
 //!
-//! They are not part of `apply`, so they work at every feature level. They miss the effect of writes that
-//! are not applied yet.
-
-use std::collections::BTreeMap;
+//! They are not part of `apply`, so they may change. They miss the effect of writes that are not applied yet.
 
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::Feature,
     types::{DeletePrefix, FeatureLevel},
 };
 use raftnoded_base::engine::{EngineError, Reader, Slice};
@@ -17,7 +13,6 @@ use raftnoded_base::limits::{MAX_DELETION_BYTES, MAX_REPLY, ScriptLimits};
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::proposal::Policy;
 use crate::state_machine::layout::record::{self, scan};
 
 /// The memory that deleting a key takes until the batch is written, without the key itself.
@@ -28,15 +23,6 @@ const VALUE_BYTES: usize = 1 << 20;
 
 /// The size that the reply of a script reserves. It may be larger only on a member whose pools are larger, too.
 const SCRIPT_REPLY: usize = ScriptLimits::SMALL.reply;
-
-/// Returns the maximum size of the changes of a command at a level that does not limit them in `apply`.
-fn max_changed(max_value_bytes: u64) -> u64 {
-    Policy {
-        max_value_bytes,
-        ..Policy::default()
-    }
-    .max_changed()
-}
 
 /// A use of stored data, whose size a command does not show. Keys come with their namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +35,6 @@ pub enum DataUse<'a> {
     ReturnsRange,
     /// The reply includes the result of a script.
     RunsScript,
-    /// The value of a key is written again, and then has at least this size.
-    Rewrites(&'a str, &'a Bytes, u64),
     /// All keys with a prefix are deleted.
     DeletesPrefix(&'a DeletePrefix),
 }
@@ -60,8 +44,8 @@ pub enum DataUse<'a> {
 pub struct UseCounts {
     /// How many values the reply may have.
     pub returned: usize,
-    rewritten: u64,
-    prefixes: usize,
+    /// Whether [`check_memory`] can reject the command.
+    pub deletes_prefix: bool,
 }
 
 impl UseCounts {
@@ -70,21 +54,8 @@ impl UseCounts {
             DataUse::Returns(..) | DataUse::ReturnsAny => self.returned += 1,
             DataUse::ReturnsRange => self.returned += MAX_REPLY as usize / VALUE_BYTES,
             DataUse::RunsScript => self.returned += SCRIPT_REPLY / VALUE_BYTES,
-            DataUse::Rewrites(..) => self.rewritten += 1,
-            DataUse::DeletesPrefix(_) => self.prefixes += 1,
+            DataUse::DeletesPrefix(_) => self.deletes_prefix = true,
         }
-    }
-
-    /// Whether [`check_memory`] can reject the command.
-    pub fn may_need_much_memory(
-        self,
-        max_value_bytes: u64,
-        level: impl FnOnce() -> FeatureLevel,
-    ) -> bool {
-        let most_changed = self.rewritten * max_value_bytes;
-        self.prefixes > 0
-            || (most_changed > max_changed(max_value_bytes)
-                && !Feature::CostLimits.at_level(level()))
     }
 }
 
@@ -96,11 +67,6 @@ fn stored(reader: &dyn Reader, (namespace, key): Name<'_>) -> Result<Option<Slic
         Some(space) => reader.get(&Key::Entry(space.id, key).encode()),
         None => Ok(None),
     }
-}
-
-/// Returns the size of the record of a key, or 0.
-fn stored_bytes(reader: &dyn Reader, name: Name<'_>) -> Result<u64, EngineError> {
-    Ok(stored(reader, name)?.map_or(0, |stored| stored.len() as u64))
 }
 
 /// Returns the size of the value of a key. For a collection, it estimates the largest element.
@@ -131,7 +97,7 @@ pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, E
             DataUse::ReturnsAny => VALUE_BYTES as u64,
             DataUse::ReturnsRange => MAX_REPLY,
             DataUse::RunsScript => SCRIPT_REPLY as u64,
-            DataUse::Rewrites(..) | DataUse::DeletesPrefix(_) => 0,
+            DataUse::DeletesPrefix(_) => 0,
         };
         if bytes > MAX_REPLY {
             break;
@@ -145,48 +111,14 @@ pub fn reply_bytes(reader: &dyn Reader, uses: &[DataUse<'_>]) -> Result<usize, E
 pub fn check_memory(
     reader: &dyn Reader,
     uses: &[DataUse<'_>],
-    max_value_bytes: u64,
 ) -> Result<Option<Error>, EngineError> {
-    let too_large = |what: &str, size, limit, advice: &str| Error::TooLarge {
-        what: what.to_owned(),
+    let size = deletion_bytes(reader, uses, level(reader)?)?;
+    Ok((size > MAX_DELETION_BYTES).then(|| Error::TooLarge {
+        what: "deletion".to_owned(),
         size,
-        limit,
-        setting: format!("fixed; {advice}"),
-    };
-
-    let level = level(reader)?;
-    let size = deletion_bytes(reader, uses, level)?;
-    if size > MAX_DELETION_BYTES {
-        let advice = "about a million keys: delete longer prefixes one by one";
-        let error = too_large("deletion", size, MAX_DELETION_BYTES, advice);
-        return Ok(Some(error));
-    }
-
-    // Limit the size of the rewritten values. Later levels do that in `apply`, so they need no estimate.
-    if !Feature::CostLimits.at_level(level) {
-        let limit = max_changed(max_value_bytes);
-
-        // A key counts once, with the largest size that the command gives it.
-        let mut sizes = BTreeMap::new();
-        for used in uses {
-            if let DataUse::Rewrites(namespace, key, size) = *used {
-                let largest: &mut u64 = sizes.entry((namespace, key)).or_default();
-                *largest = size.min(max_value_bytes).max(*largest);
-            }
-        }
-
-        // A value that is larger already counts with its stored size.
-        let mut size = 0;
-        for (name, least) in sizes {
-            size += stored_bytes(reader, name)?.max(least);
-            if size > limit {
-                let advice = "change fewer large values at a time";
-                return Ok(Some(too_large("change", size, limit, advice)));
-            }
-        }
-    }
-
-    Ok(None)
+        limit: MAX_DELETION_BYTES,
+        setting: "fixed; about a million keys: delete longer prefixes one by one".to_owned(),
+    }))
 }
 
 /// Returns the memory of the deletes by prefix, as far as [`MAX_DELETION_BYTES`]. A key counts for each prefix

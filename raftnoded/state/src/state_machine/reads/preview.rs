@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, PreviewDelete},
+    protocol::PreviewDelete,
     types::{DeletePreview, Irreversible, MAX_UNDO_KEYS},
 };
 use raftnoded_base::engine::{Reader, Scan};
@@ -17,6 +17,7 @@ use crate::state_machine::derived::history::{
     retention::{self, Item, Shortage, Space, Verdict},
 };
 use crate::state_machine::layout::entry::Found;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::globals::{clock, level, revision};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;

@@ -3,7 +3,7 @@
 //! A history may hold more than its limits allow, until the leader's next steps remove that. So the reach is read from
 //! a scratch state, to which those steps were applied.
 
-use common::{protocol::Feature, types::UndoReach};
+use common::types::UndoReach;
 use raftnoded_base::engine::Reader;
 
 use crate::state_machine::context::Context;
@@ -12,6 +12,7 @@ use crate::state_machine::derived::history::{
     log::{Log, STOP},
     recorder::Recorder,
 };
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::refusal::StoreError;
 

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, RawKey, Reader, Slice};
 
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::commands::collections::group;
 use crate::state_machine::derived::history::{self, kept};
 use crate::state_machine::layout::entry::Found;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, LeaseRecord, scan};
 

@@ -8,11 +8,11 @@
 
 use std::ops::Bound;
 
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, RawKey};
 
 use super::state::Store;
 use crate::state_machine::derived::quota::{self, Wanted};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::refusal::StoreError;

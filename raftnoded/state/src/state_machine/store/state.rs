@@ -8,7 +8,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use common::{Error, protocol::Feature};
+use common::Error;
 use raftnoded_base::engine::{EngineError, Reader};
 
 use crate::state_machine::context::Context;
@@ -17,6 +17,7 @@ use crate::state_machine::derived::events::{Applied, Events};
 use crate::state_machine::derived::history::recorder::Recorder;
 use crate::state_machine::derived::notifications::Notifications;
 use crate::state_machine::derived::quota::Quotas;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::NamespaceRecord;

@@ -19,10 +19,7 @@
 //! code distinguishes the entry that is `found` from the one that is `live`.
 
 use bytes::Bytes;
-use common::{
-    protocol::Feature,
-    types::{EventKind, Lifetime, NamespaceSettings, Put, PutReply, Rejection, ValueType},
-};
+use common::types::{EventKind, Lifetime, NamespaceSettings, Put, PutReply, Rejection, ValueType};
 use raftnoded_base::engine::{EngineError, RawKey, Slice};
 
 use super::state::Store;
@@ -31,6 +28,7 @@ use crate::state_machine::derived::history::{self, kept::Kept};
 use crate::state_machine::derived::{class::Class, expiry, parts, quota};
 use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EntryHead, Life, NamespaceRecord};
 use crate::state_machine::layout::{lease, namespace, time};

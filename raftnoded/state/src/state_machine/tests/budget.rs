@@ -171,28 +171,6 @@ fn a_delete_of_more_than_a_reply_holds_is_complete_on_every_engine() {
 }
 
 #[test]
-fn level_0_rejects_many_large_changes_before_the_log() {
-    let check = |level, keys: &[Bytes], size: usize| {
-        let uses: Vec<_> = keys
-            .iter()
-            .map(|key| DataUse::Rewrites("default", key, size as u64))
-            .collect();
-        let mut counts = UseCounts::default();
-        uses.iter().for_each(|used| counts.add(*used));
-        let may = counts.may_need_much_memory(MIB as u64, || level);
-        let view = at_level(level).engine().snapshot();
-        let error = estimate::check_memory(&*view, &uses, MIB as u64).unwrap();
-        assert!(may || error.is_none());
-        error.map(|error| error.code().as_str())
-    };
-    let new: Vec<Bytes> = (0..100).map(|key| key.to_string().into()).collect();
-    assert_eq!(check(0, &new, MIB - 1), Some("too_large"));
-    assert_eq!(check(1, &new, MIB - 1), None);
-    assert_eq!(check(0, &new, 100), None);
-    assert_eq!(check(0, &vec!["large".into(); 100], 0), None);
-}
-
-#[test]
 fn deletes_by_prefix_count_each_key_that_they_visit() {
     let mut store = at_level(1);
     let key = |number: usize| format!("{number:04000}");
@@ -204,7 +182,7 @@ fn deletes_by_prefix_count_each_key_that_they_visit() {
             prefix: "0".into(),
         };
         let uses = vec![DataUse::DeletesPrefix(&delete); times];
-        estimate::check_memory(&**store.engine(), &uses, MIB as u64).unwrap()
+        estimate::check_memory(&**store.engine(), &uses).unwrap()
     };
     assert_eq!(check(300), None);
     assert!(check(400).unwrap().to_string().contains("longer prefixes"));

@@ -500,11 +500,6 @@ fn the_undo_of_a_key_reverts_one_change_and_keeps_a_renamed_list() {
         condition: None,
     };
     store.apply(&[work(rename), put(SPACE, b"plain", b"v")]);
-    let is_refused = |key| check_level1_undo(&**store.engine(), &undo_key(key)).is_err();
-    assert_eq!(
-        ["color", "new", "plain"].map(is_refused),
-        [true, true, false]
-    );
 
     store.apply(&[raise(2)]);
     for key in ["color", "new"] {

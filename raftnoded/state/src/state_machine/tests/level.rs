@@ -1,5 +1,7 @@
 //! The feature level.
 
+use common::protocol::BASE_LEVEL;
+
 use super::*;
 
 #[test]
@@ -19,9 +21,9 @@ fn the_level_never_falls_and_survives_a_snapshot_on_every_engine() {
 #[test]
 fn an_entry_names_the_level_that_it_needs() {
     let entry = |command| encode(&command, None, Policy::default(), Author::default());
-    assert_eq!(level_of(&entry(Put::new("n", "k", "v").into())), 0);
-    assert_eq!(level_of(&Upkeep::Expire { limit: 1 }.encode()), 0);
-    assert_eq!(level_of(&entry(Command::RaiseLevel(0))), 1);
+    assert_eq!(level_of(&entry(Put::new("n", "k", "v").into())), BASE_LEVEL);
+    assert_eq!(level_of(&Upkeep::Expire { limit: 1 }.encode()), BASE_LEVEL);
+    assert_eq!(level_of(&entry(Command::RaiseLevel(0))), BASE_LEVEL);
     for later in [SUPPORTED_LEVEL + 1, FeatureLevel::MAX] {
         let error = Proposal::decode(&entry(Command::RaiseLevel(later))).unwrap_err();
         assert!(error.to_string().contains("run the program that wrote it"));
@@ -46,7 +48,7 @@ fn a_snapshot_of_a_later_level_is_rejected_on_every_engine() {
 }
 
 #[test]
-fn the_room_of_an_entry_needs_level_1() {
+fn the_room_of_an_entry_is_read_back() {
     let room = Some(7);
     let policy = Policy {
         room,
@@ -58,7 +60,6 @@ fn the_room_of_an_entry_needs_level_1() {
         policy,
         Author::default(),
     );
-    assert_eq!(level_of(&entry), 1);
     let decoded = Proposal::decode(&entry).unwrap().action;
     assert!(matches!(decoded, Action::Write { policy: found, .. } if found == policy));
 }

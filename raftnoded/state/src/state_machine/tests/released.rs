@@ -199,10 +199,18 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
         }
         engine.write(writes).unwrap();
     };
+    let mut recorded_entries = fixture
+        .lines()
+        .filter_map(|line| line.strip_prefix("entry "));
     let mut last = None;
     for (index, input) in inputs(fixture) {
         let input = &with_decision(engine, last, input);
-        let entry = serde_json::from_str::<Input>(input).expect(input).encode();
+        let mut entry = serde_json::from_str::<Input>(input).expect(input).encode();
+
+        // A new entry names at least the base level. So take the version from the release.
+        if let Some(recorded) = recorded_entries.next() {
+            entry[0] = released::unhex(&recorded[..2])[0];
+        }
         let (reply, applied) = apply(engine, index, &entry);
         lines.extend([
             String::new(),

@@ -3,7 +3,7 @@
 //! Each has a record, which later single commands remove. If they take [`MAX_ONCE_BYTES`], new ids are rejected.
 
 use common::{
-    protocol::{Command, Feature},
+    protocol::Command,
     types::{ONCE_RETENTION, Rejection},
 };
 use raftnoded_base::engine::{EngineError, Reader};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{decode_reply, encode_reply, once_recent};
 use crate::state_machine::commands;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::layout::time;

@@ -25,7 +25,7 @@ use std::borrow::Cow;
 
 use common::{
     Error,
-    protocol::{Command, Feature},
+    protocol::Command,
     types::{Rejection, Tag},
 };
 use raftnoded_base::engine::{EngineError, Reader, Slice};
@@ -33,6 +33,7 @@ use serde::Serialize;
 
 use crate::state_machine::commands::{self, run};
 use crate::state_machine::context::Context;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, record};
 use crate::state_machine::refusal::{self, Reply, StoredReply};
 use crate::state_machine::store::Store;

@@ -1,4 +1,4 @@
-//! The replies to single commands, with [`CompactReplies`](common::protocol::Feature::CompactReplies).
+//! The replies to single commands, with [`CompactReplies`](crate::state_machine::layout::feature::Feature::CompactReplies).
 //!
 //! 5,000 commands per second leave 1.5 million replies in [`ONCE_RETENTION`]. A record for each would take
 //! several times their size. So the replies of one user and one minute are a hash table, and each bucket is a

@@ -32,7 +32,7 @@ use std::{
 };
 
 use common::{
-    protocol::{Command, Feature},
+    protocol::Command,
     types::{Rejection, SESSION_WINDOW},
 };
 use raftnoded_base::engine::{Batch, EngineError, Reader};
@@ -40,6 +40,7 @@ use raftnoded_base::limits::{LARGE_SESSION_REPLY, MAX_SESSION_BYTES, SMALL_SESSI
 
 use super::{decode_reply, kept_reply};
 use crate::state_machine::commands;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::record::{self, SessionRecord};
 use crate::state_machine::layout::{pieces, time};

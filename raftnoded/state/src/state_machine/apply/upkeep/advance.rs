@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, Outcome},
+    protocol::Outcome,
     types::{DeleteReply, KeyName, MAX_UNDO_KEYS, UndoEffect},
 };
 use raftnoded_base::engine::EngineError;
@@ -17,6 +17,7 @@ use crate::state_machine::commands::{
     undo::{self, Misses},
 };
 use crate::state_machine::derived::history::large;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::large_change::{Decision, LargeChange, Piece, Task};
 use crate::state_machine::layout::{namespace, record};

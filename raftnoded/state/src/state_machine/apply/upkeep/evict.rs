@@ -1,15 +1,13 @@
 //! Evicts the keys of a [cache] that no command has made room for.
 
-use common::{
-    protocol::{EvictionPolicy, Feature},
-    types::FeatureLevel,
-};
+use common::{protocol::EvictionPolicy, types::FeatureLevel};
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::MAX_EVICTED;
 
 use super::reclaim;
 use crate::state_machine::commands::eviction;
 use crate::state_machine::derived::cache::{self, Amount};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::NamespaceId;
 use crate::state_machine::layout::large_change::large_changes;
 use crate::state_machine::layout::proposal::Upkeep;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitOperator, Feature, MAX_BITS},
+    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitOperator, MAX_BITS},
     types::{CollectionKind, Edit, Element, Lifetime, Put, ValueType},
 };
 use raftnoded_base::limits::SMALL_BITMAP;
@@ -20,6 +20,7 @@ use crate::state_machine::commands::put::check_size;
 use crate::state_machine::context::bits::{Bits, block_of};
 use crate::state_machine::context::elements::State;
 use crate::state_machine::derived::history::patch;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use common::{
     json::Fields,
-    protocol::{Feature, SetLargeHashes},
+    protocol::SetLargeHashes,
     types::{CollectionKind, Element, Lifetime, Rejection, ValueType},
 };
 use raftnoded_base::engine::{EngineError, Reader};
@@ -19,6 +19,7 @@ use super::{
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::put::{self, check_size};
 use crate::state_machine::context::{lookup, meter::Meter};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{collection, entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write::Content};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, End, Fault, Feature},
+    protocol::{Answer, End, Fault},
     types::Element,
 };
 use raftnoded_base::limits::MANY_ELEMENTS;
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
 use crate::state_machine::layout::collection;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 

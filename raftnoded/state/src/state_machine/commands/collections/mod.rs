@@ -42,9 +42,7 @@ mod writer;
 
 use bytes::Bytes;
 use common::{
-    protocol::{
-        Answer, End, Fault, Feature, GroupChange, Lookup, Mutation, OnCollection, Span, StepResult,
-    },
+    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, Span, StepResult},
     types::{CollectionKind, Element, Lifetime, StreamId},
 };
 use raftnoded_base::engine::Reader;
@@ -54,6 +52,7 @@ use crate::state_machine::context::{
     bits::{self, Bits},
     elements::State,
 };
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};

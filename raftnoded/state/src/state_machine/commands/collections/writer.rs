@@ -4,7 +4,7 @@ use std::{num::NonZeroU64, ops::Range};
 
 use bytes::Bytes;
 use common::{
-    protocol::{End, Feature, Mutation, OnCollection, StreamCounters},
+    protocol::{End, Mutation, OnCollection, StreamCounters},
     types::{CollectionKind, Element, Lifetime, Put},
 };
 use raftnoded_base::engine::{RawKey, Slice};
@@ -14,6 +14,7 @@ use crate::state_machine::context::meter::Meter;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::{self, Record};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content, Fate};

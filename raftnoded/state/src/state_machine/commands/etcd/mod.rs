@@ -15,7 +15,7 @@
 //! - A namespace is for etcd from its creation on, or never. It then always has a history.
 //! - It has only plain values, which are permanent or have one of its leases. etcd could not describe others.
 //! - etcd clients see each stored entry, so a key changes only together with its event.
-//! - Only a state with [`Feature::Etcd`](common::protocol::Feature::Etcd) has these records.
+//! - Only a state with [`Feature::Etcd`](crate::state_machine::layout::feature::Feature::Etcd) has these records.
 
 mod count;
 mod counts;

@@ -11,12 +11,12 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, RawKey, Reader};
 use raftnoded_base::limits::{MIN_REPRIEVE_MS, PIECE_BYTES, PIECE_KEYS};
 
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::deadlines;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::large_change::{LargeChange, Task, large_changes};
 use crate::state_machine::layout::record::{self, Life, scan};

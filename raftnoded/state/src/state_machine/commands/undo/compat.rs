@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Revert, Undo},
+    protocol::Undo,
     types::{EventKind, MAX_UNDO_KEYS, Put, UndoEffect, UndoReply},
 };
 use raftnoded_base::engine::Reader;
-use raftnoded_base::limits::{LEVEL1_UNDO_KEY_BYTES, PIECE_KEYS};
+use raftnoded_base::limits::LEVEL1_UNDO_KEY_BYTES;
 
-use crate::state_machine::commands::{delete, undo};
+use crate::state_machine::commands::delete;
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;
-use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::{entry, record, user};
 use crate::state_machine::range::KeyRange;
@@ -199,9 +198,15 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
 ///
 /// # Errors
 /// [`Error::UndoConflict`], [`Error::ChangeNotFound`], [`Error::ValueNotKept`], or the history lacks the revision.
-pub fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError> {
+#[cfg(test)]
+pub(crate) fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError> {
     let log = Log::of_view(view, &undo.namespace)?;
-    Ok(plan(&log, undo, clock(view)?)?.reply)
+    Ok(plan(
+        &log,
+        undo,
+        crate::state_machine::layout::globals::clock(view)?,
+    )?
+    .reply)
 }
 
 pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError> {
@@ -234,30 +239,4 @@ pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError>
     })?;
     plan.reply.revision = store.index;
     Ok(plan.reply)
-}
-
-/// Refuses an undo if that of feature level 1 would remove a collection, or revert more than the latest change.
-///
-/// # Errors
-/// [`Error::UpgradeRequired`]. The undo itself reports all other errors.
-pub fn check_level1_undo(view: &dyn Reader, undo: &Undo) -> Result<(), Error> {
-    let plan = |revert: Revert| undo::plan_revert(view, &revert, 0, 0, PIECE_KEYS).ok();
-    let Some(safe) = plan(undo.clone().into()) else {
-        return Ok(());
-    };
-    let whole_revision = Undo {
-        revision: Some(safe.first),
-        ..undo.clone()
-    };
-    let harm = if safe.spares_parts {
-        "remove a collection or a Bloom filter for good"
-    } else if undo.revision.is_none()
-        && plan(whole_revision.into()).is_some_and(|it| it.preview.changes > safe.preview.changes)
-    {
-        "revert several changes of the key"
-    } else {
-        return Ok(());
-    };
-    let reason = format!("at feature level 1, this undo would {harm}");
-    Err(Error::UpgradeRequired { reason })
 }

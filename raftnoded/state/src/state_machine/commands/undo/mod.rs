@@ -13,7 +13,7 @@
 //! | [`tally`] | Adds up the effects, and checks the quotas. |
 //! | [`deletes`] | Finds the deleted collections that the plan leaves out. |
 //! | [`restore`], [`move_back`] | Apply a piece of a plan. |
-//! | [`compat`] | The undo of a cluster whose upgrade is not finished. |
+//! | [`compat`] | The undo of feature level 1, for old logs. |
 //!
 //! # Invariants
 //!
@@ -35,7 +35,7 @@ mod scope;
 pub(crate) mod tally;
 mod trails;
 
-use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
+use common::protocol::{Outcome, Revert, Reverted, Undo};
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::{MAX_PLAN_WORK, PIECE_KEYS};
 
@@ -46,6 +46,7 @@ use crate::state_machine::derived::history::{
     log::{ChangePosition, Log},
     retention::{self, Shortage},
 };
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::large_change::{Piece, Task};
 use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::range::KeyRange;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::{protocol::Feature, types::Put};
+use common::types::Put;
 use raftnoded_base::engine::{EngineError, Reader};
 
 use super::scope::Scope;
@@ -13,6 +13,7 @@ use crate::state_machine::derived::history::kept::{self, Kept};
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, Life};
 use crate::state_machine::layout::user::KeyRights;

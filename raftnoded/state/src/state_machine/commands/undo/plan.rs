@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{
-    protocol::{Feature, Newer, Revert},
+    protocol::{Newer, Revert},
     types::{UndoEffect, UndoNote, WatchTarget},
 };
 use raftnoded_base::engine::EngineError;
@@ -65,6 +65,7 @@ use crate::state_machine::derived::history::{
 };
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::large_change::Reversal;
 use crate::state_machine::layout::record::{self, EntryHead, Life};

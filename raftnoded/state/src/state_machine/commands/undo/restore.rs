@@ -3,7 +3,7 @@
 //! A piece has no keys and no values, only places in the history. So the plan for a million keys takes a few kilobytes.
 
 use bytes::Bytes;
-use common::{protocol::Feature, types::Put};
+use common::types::Put;
 use raftnoded_base::engine::{EngineError, Slice};
 use raftnoded_base::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 
@@ -15,6 +15,7 @@ use crate::state_machine::derived::history::log::{
     self, CONTINUE, Change, ChangePosition, Log, STOP,
 };
 use crate::state_machine::layout::entry;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::{Piece, Reversal, Span};
 use crate::state_machine::layout::record::{self, Life};

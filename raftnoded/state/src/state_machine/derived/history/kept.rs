@@ -18,7 +18,6 @@
 
 use std::ops::{Bound, Range};
 
-use common::protocol::Feature;
 use raftnoded_base::engine::{EngineError, RawKey, Reader, Slice};
 use raftnoded_base::limits::{
     KEPT_RECORD_BYTES, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES,
@@ -36,6 +35,7 @@ use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::large_changes;
 use crate::state_machine::layout::record::{self, scan};

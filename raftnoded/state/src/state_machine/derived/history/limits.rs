@@ -6,10 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::{
-    protocol::Feature,
-    types::{DEFAULT_HISTORY_AGE, SHARED_HISTORY_BYTES},
-};
+use common::types::{DEFAULT_HISTORY_AGE, SHARED_HISTORY_BYTES};
 use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
 use raftnoded_base::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 
@@ -22,6 +19,7 @@ use super::{
 };
 use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::{self, EtcdRecord, NamespaceRecord};

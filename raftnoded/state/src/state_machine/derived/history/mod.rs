@@ -43,14 +43,12 @@ pub(crate) mod retention;
 
 use std::time::Duration;
 
-use common::{
-    protocol::Feature,
-    types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
-};
+use common::types::{DEFAULT_HISTORY_BYTES, HistoryInfo};
 use raftnoded_base::engine::{EngineError, Reader, Record, Slice};
 use serde::{Deserialize, Serialize};
 
 use crate::state_machine::context::Context;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::{namespace, record};
 use crate::state_machine::refusal::StoreError;

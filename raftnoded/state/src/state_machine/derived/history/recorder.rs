@@ -46,10 +46,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use common::{
-    protocol::Feature,
-    types::{EventKind, KeyName},
-};
+use common::types::{EventKind, KeyName};
 use raftnoded_base::engine::{Batch, EngineError, RawKey, Slice};
 use raftnoded_base::limits::{
     BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE,
@@ -66,6 +63,7 @@ use super::{
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::entry;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 

@@ -483,7 +483,7 @@ pub struct CacheRecord {
     pub lru: Option<LruRecord>,
 }
 
-/// The part of a cache that came with [`Feature::LruCaches`](common::protocol::Feature::LruCaches).
+/// The part of a cache that came with [`Feature::LruCaches`](crate::state_machine::layout::feature::Feature::LruCaches).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LruRecord {
     pub policy: EvictionPolicy,

@@ -267,7 +267,9 @@ impl Game {
             }));
         }
         let restored = puts.len() as u64;
-        if let Err(error) = plan_undo(self.engine(), undo) {
+        if let Err(error) =
+            crate::state_machine::commands::undo::compat::plan_undo(self.engine(), undo)
+        {
             let Error::ValueNotKept { key, .. } = Error::from(error) else {
                 panic!("no plan")
             };
