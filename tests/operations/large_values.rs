@@ -2,12 +2,9 @@
 
 use std::{fs, path::PathBuf};
 
-use crate::{
-    compatibility::levels::{LATEST, found_at_level, wait_for_level},
-    harness::{
-        cluster::{Cluster, Raftctl},
-        faults::disks::state::files,
-    },
+use crate::harness::{
+    cluster::{Cluster, Raftctl},
+    faults::disks::state::files,
 };
 
 const VALUE_BYTES: u64 = 64 << 10;
@@ -41,17 +38,10 @@ fn stored(cluster: &Cluster) -> Vec<u8> {
 
 #[tokio::test]
 #[ignore = "test-all: needs RocksDB"]
-async fn a_value_is_stored_once_after_an_upgrade_and_can_be_restored_and_erased() {
-    let mut cluster = found_at_level(4, false, &["--store", "rocksdb"]).await;
+async fn a_value_is_stored_once_and_can_be_restored_and_erased() {
+    let mut cluster = Cluster::single(&["--store", "rocksdb"]).await;
     let raftctl = cluster.raftctl(0);
-    let [early, first, second] = [(); 3].map(|()| random_value());
-
-    // The previous release must be able to open the files.
-    done(&raftctl, "put default early", &early);
-    assert_eq!(stored(&cluster).len(), 0);
-    done(&raftctl, "upgrade finish --yes", b"");
-    wait_for_level(&cluster, LATEST).await;
-    assert_eq!(stored(&cluster).len(), 0);
+    let [first, second] = [(); 2].map(|()| random_value());
 
     // The history takes the first value where it is.
     for (value, copies) in [(&first, 1), (&second, 2)] {
@@ -62,7 +52,6 @@ async fn a_value_is_stored_once_after_an_upgrade_and_can_be_restored_and_erased(
     cluster.kill_all();
     cluster.start_all();
     cluster.leader().await;
-    assert!(done(&raftctl, "get default early", b"") == early);
     assert!(done(&raftctl, "get default page", b"") == second);
     done(&raftctl, "undo default page --yes", b"");
     assert!(done(&raftctl, "get default page", b"") == first);

@@ -88,22 +88,6 @@ async fn week_of_mistakes(seed: u64) {
     }
 }
 
-/// Checks the refusals of a cluster that still has the feature level of the previous release.
-async fn unfinished_upgrade(seed: u64, operations: usize) {
-    let mut world = World::start_upgrading(seed).await;
-    for condition in [
-        Condition::MemoryFull,
-        Condition::QuotaOnBytes,
-        Condition::RestrictedToken,
-    ] {
-        tell(format_args!("a day of an upgrade with {condition:?}"));
-        world.reset().await;
-        condition.begin(&mut world).await;
-        refusals(&mut world, condition, operations).await;
-        condition.end(&mut world).await;
-    }
-}
-
 async fn refusals(world: &mut World, condition: Condition, operations: usize) {
     for _ in 0..operations {
         promises::a_refused_redis_request_changes_nothing(world, condition).await;
@@ -124,7 +108,6 @@ async fn simulate(seed: u64) {
     match seed % 300 {
         0 => week(seed, 40).await,
         1 => week_of_mistakes(seed).await,
-        2 => unfinished_upgrade(seed, 30).await,
         8 | 38 | 68 => space::nothing_is_dropped_in_silence(seed).await,
         other if other % 30 == 9 => filled_disks::a_member_can_be_replaced(seed).await,
         other if other % 30 == 29 => backups::a_backup_with_its_log_has_the_live_state(seed).await,

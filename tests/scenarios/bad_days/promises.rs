@@ -61,19 +61,18 @@ pub(super) async fn a_refused_redis_request_changes_nothing(
     let reply = call_all(&mut world.redis().await, &request.commands).await;
     let (is_error, reply) = (matches!(reply, Value::ServerError(_)), show(&reply));
     let context = format!("{}\ngot: {reply:.300}", request.description);
-    let may_be_cut = world.is_upgrading && request.description.starts_with("multi:");
     // WAIT is no step, so the script is all that the transaction does.
     let is_lone_script = request.description.starts_with("script in multi: wait");
     let is_error = is_error || (is_lone_script && names_a_limit(&reply));
     assert!(
-        is_error || may_be_cut || !names_a_limit(&reply),
+        is_error || !names_a_limit(&reply),
         "a part is refused: {context}"
     );
     if is_error && (request.is_atomic || names_a_limit(&reply)) {
         assert_unchanged(&before, &world.digest().await, &context);
     }
     // A quota on values also applies to those that a command rewrites.
-    if !request.may_add && condition != Condition::QuotaOnValues && !world.is_upgrading {
+    if !request.may_add && condition != Condition::QuotaOnValues {
         assert!(!reply.starts_with("-OOM "), "it adds nothing: {context}");
     }
 }
@@ -99,10 +98,7 @@ pub(super) async fn a_refused_command_changes_nothing(world: &mut World, conditi
             let mut results = reply.results.iter().flatten();
             let is_cut =
                 results.any(|it| matches!(it, StepResult::Rejected(it) if is_limit(it.code())));
-            assert!(
-                !is_cut || world.is_upgrading,
-                "a part is refused: {context}"
-            );
+            assert!(!is_cut, "a part is refused: {context}");
         }
         Ok(_) => {}
         Err(Error::OutcomeUnknown { .. }) => panic!("the cluster has a leader: {context}"),

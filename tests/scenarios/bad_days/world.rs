@@ -16,7 +16,6 @@ use tokio::{
     time::timeout,
 };
 
-use crate::compatibility::levels::{LATEST, found_at_level, join};
 use crate::harness::{
     cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_config},
     grpc::{self, Grpc},
@@ -80,8 +79,6 @@ pub(super) struct World {
     pub(super) token: Token,
     /// The member that gets the Redis commands of the day.
     pub(super) member: usize,
-    /// Whether the exceptions for an unfinished upgrade apply.
-    pub(super) is_upgrading: bool,
     has_etcd: bool,
 }
 
@@ -98,19 +95,6 @@ impl World {
     pub(super) async fn start_with(seed: u64, more: &[&'static str]) -> Self {
         let all = [&settings()[..], more].concat();
         let cluster = Access::Closed.start(3, &all).await;
-        Self::new(cluster, seed, false).await
-    }
-
-    /// Starts a cluster with the feature level of the previous release.
-    pub(super) async fn start_upgrading(seed: u64) -> Self {
-        let mut cluster = found_at_level(LATEST - 1, true, &settings()).await;
-        for _ in 0..2 {
-            join(&mut cluster, &settings()).await;
-        }
-        Self::new(cluster, seed, true).await
-    }
-
-    async fn new(cluster: Cluster, seed: u64, is_upgrading: bool) -> Self {
         let admin = cluster.client().await;
         let user = SetGrants {
             to: Grantee::User("app".to_owned()),
@@ -124,7 +108,6 @@ impl World {
             rng: StdRng::seed_from_u64(seed),
             admin,
             member: 0,
-            is_upgrading,
             has_etcd: false,
         }
     }
@@ -220,12 +203,10 @@ impl World {
             let reply = redis.run(&words).await;
             assert!(!reply.starts_with('-'), "{words:.40}: {reply}");
         }
-        self.has_etcd = !self.is_upgrading;
-        if self.has_etcd {
-            self.delete_namespace(grpc::NAMESPACE).await;
-            self.cluster.create_etcd_namespace(grpc::NAMESPACE).await;
-            super::etcd::fill(self).await;
-        }
+        self.has_etcd = true;
+        self.delete_namespace(grpc::NAMESPACE).await;
+        self.cluster.create_etcd_namespace(grpc::NAMESPACE).await;
+        super::etcd::fill(self).await;
     }
 
     /// Returns a line for each key, namespace, history, user and token. A change of any of them changes a line.

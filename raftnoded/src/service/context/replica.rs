@@ -12,7 +12,7 @@ use raftnoded_state::hub::Hub;
 
 use crate::redis::expiry::Calendar;
 
-/// How long a request waits for the base level. Its client then tries again, perhaps at another member.
+/// How long a request waits for the base level on a follower. Its client then tries again, perhaps at another member.
 const BASE_LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Says why a member below the base level is of no use. The text follows its name.
@@ -51,7 +51,11 @@ impl Replica {
 
     /// Waits a moment for the base level. A leader raises it right after its election.
     pub(crate) async fn await_base_level(&self) -> Result<(), Error> {
-        let until = Instant::now() + BASE_LEVEL_TIMEOUT;
+        let mut until = Instant::now() + BASE_LEVEL_TIMEOUT;
+        if self.consensus.leads() {
+            // No other member can serve before this one, so give its entry time.
+            until += self.consensus.timeouts().commit();
+        }
         if self.consensus.wait_for_level(BASE_LEVEL, until).await {
             return Ok(());
         }

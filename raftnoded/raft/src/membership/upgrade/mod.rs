@@ -217,14 +217,10 @@ impl Upgrade {
             let mut result = nodes::require_here(&self.required, level.max(BASE_LEVEL)).await;
             let mut step = None;
             if self.consensus.leads() && level < SUPPORTED_LEVEL {
-                if self.required.get() > level.max(BASE_LEVEL) {
+                if self.required.get() > level {
                     result = self.resume_upgrade().await;
+                    self.attempted.cancel();
                 }
-                // A member that blocks a higher level must not keep the cluster from serving.
-                if !self.consensus.has_level(BASE_LEVEL) {
-                    result = result.and(self.rise_to_base_level().await);
-                }
-                self.attempted.cancel();
                 step = Some(self.probe_members().await);
             }
             let is_done = level == SUPPORTED_LEVEL && result.is_ok();
@@ -257,31 +253,32 @@ impl Upgrade {
     /// Raises the cluster to the level that this member's directory requires. The error is the reason.
     async fn resume_upgrade(&self) -> Result<(), String> {
         let level = self.required.get();
-        if !self.must_raise(level).await {
+        // A new leader may not have applied the entry yet. A lost majority has another alarm.
+        if self.consensus.confirm_leadership().await.is_err() || self.consensus.level() >= level {
             return Ok(());
         }
+
+        let mut result = Ok(());
+        if level > BASE_LEVEL {
+            result = self.raise_with_all_members(level).await;
+        }
+
+        // A majority is enough for the base level, so a member that blocks a higher one does not stop the service.
+        if !self.consensus.has_level(BASE_LEVEL) {
+            self.propose_level(BASE_LEVEL).await?;
+        }
+        result
+    }
+
+    /// Takes all three steps. The error is the reason.
+    async fn raise_with_all_members(&self, level: FeatureLevel) -> Result<(), String> {
         // Without the turn, so that an operator can remove a member that does not answer.
         let probed = nodes::probe(self.consensus.keys(), &self.other_members(), level).await;
         probed.map_err(|obstacle| obstacle.to_string())?;
-        let _turn = self
-            .prepare_members(level)
-            .await
-            .map_err(|error| error.to_string())?;
+
+        let prepared = self.prepare_members(level).await;
+        let _turn = prepared.map_err(|error| error.to_string())?;
         self.propose_level(level).await
-    }
-
-    /// Raises the cluster to the base level. A majority is enough. The error is the reason.
-    async fn rise_to_base_level(&self) -> Result<(), String> {
-        if !self.must_raise(BASE_LEVEL).await {
-            return Ok(());
-        }
-        self.propose_level(BASE_LEVEL).await
-    }
-
-    /// Returns whether this member leads a cluster that lacks a level. A lost majority has another alarm.
-    async fn must_raise(&self, level: FeatureLevel) -> bool {
-        // A new leader may not have applied the entry yet.
-        self.consensus.confirm_leadership().await.is_ok() && !self.consensus.has_level(level)
     }
 
     async fn propose_level(&self, level: FeatureLevel) -> Result<(), String> {

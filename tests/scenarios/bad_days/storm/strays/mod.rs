@@ -55,7 +55,6 @@ impl Storm {
         if self.plan.access == Access::Closed {
             self.pose_as(target, other, third).await;
         }
-        self.call_from_standby(target, other).await;
         self.send_notices(target, other).await;
         self.claim_addresses(target, other, third).await;
         if let Some(leader) = known.iter().find(|it| it.id.1 == target.leader) {
@@ -129,20 +128,6 @@ impl Storm {
         }
     }
 
-    /// Uses a connection on standby as releases before 0.5 do. This is the one call that must get its answer.
-    async fn call_from_standby(&mut self, target: &Known, other: &Known) {
-        let frames = [
-            hello((OPEN, other.id, target.id.1, STANDBY_CHANNEL)),
-            hello(IDENTIFY),
-        ];
-        let reply = call(other.keys.as_ref(), &target.peer, &frames).await;
-
-        if reply.is_none() && self.plan.has_fair_weather() {
-            let what = "a connection on standby gets no answer".to_owned();
-            self.violated(Promise::NoHarm, Some(target.index), what);
-        }
-    }
-
     /// Sends verdicts that would stop a member, if they were meant for it and still true.
     async fn send_notices(&self, target: &Known, other: &Known) {
         let (term, leader) = (target.term, target.leader);
@@ -212,8 +197,8 @@ fn refusable(target: &Known, other: &Known) -> Vec<Call> {
         hello((OPEN, foreign, node, CONTROL_CHANNEL)),
         hello((OPEN, emptied, node, CONTROL_CHANNEL)),
         hello((OPEN, other.id, node + 100, CONTROL_CHANNEL)),
-        hello((CHECK, !cluster, node)),
-        hello((CHECK, cluster, node + 100)),
+        hello((MEASURE, !cluster, node)),
+        hello((MEASURE, cluster, node + 100)),
         hello((CHOSEN, !cluster, target.term)),
         hello((LEVEL, !incarnation, 1_u8, false)),
         hello((LEVEL, incarnation, u8::MAX, true)),
@@ -227,11 +212,7 @@ fn refusable(target: &Known, other: &Known) -> Vec<Call> {
         requests.push(hello((UPDATE_ADDRESSES, id, &other.client, &other.peer)));
     }
 
-    // Only the first hello of a connection may put it on standby.
-    let standby = hello((OPEN, other.id, node, STANDBY_CHANNEL));
-    let mut calls = alone(&requests);
-    calls.push(vec![standby.clone(), standby]);
-    calls
+    alone(&requests)
 }
 
 /// Sends an entry that does not follow the previous one, as only a faulty leader would. The member must survive that.

@@ -78,7 +78,6 @@ fn of_any_certified_node(target: &Known) -> Vec<Vec<u8>> {
     vec![
         hello(IDENTIFY),
         hello(DESCRIBE),
-        hello((CHECK, cluster, node)),
         hello((MEASURE, cluster, node)),
         hello((ADMIT, target.id, [NOTHING; 3])),
     ]

@@ -24,7 +24,6 @@ pub(super) const UPDATE_ADDRESSES: u8 = 4;
 pub(super) const DISMISS: u8 = 5;
 pub(super) const LOG_LOST: u8 = 6;
 pub(super) const LEVEL: u8 = 7;
-pub(super) const CHECK: u8 = 8;
 pub(super) const COMPARE: u8 = 9;
 pub(super) const DIFFERS: u8 = 10;
 pub(super) const MEASURE: u8 = 11;
@@ -35,7 +34,6 @@ pub(super) const SUCCEEDS: u8 = 16;
 
 pub(super) const APPEND_CHANNEL: u8 = 0;
 pub(super) const CONTROL_CHANNEL: u8 = 1;
-pub(super) const STANDBY_CHANNEL: u8 = 4;
 pub(super) const STATE_CHANNEL: u8 = 5;
 pub(super) const ENTRIES_CHANNEL: u8 = 6;
 
