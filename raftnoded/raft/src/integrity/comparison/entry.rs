@@ -133,7 +133,7 @@ impl LogCheck {
         let mut leader = None;
         for (id, answer) in self.verdicts.ask_all(&members, &question, timeout).await {
             match answer {
-                Answer::Holds | Answer::Purged | Answer::Unsupported => content.push(id),
+                Answer::Holds | Answer::Purged => content.push(id),
                 Answer::Lacks { leads, applied } => {
                     lacking.push(id);
                     if leads {

@@ -66,8 +66,6 @@ const FAILURES: u32 = 5;
 struct Scan {
     /// The other members that have compared all parts so far.
     members: Members,
-    /// The members of releases without comparisons.
-    unsupported: Vec<u64>,
     dispute: BTreeSet<u64>,
     began: Instant,
     hurry_for: Duration,
@@ -105,7 +103,6 @@ fn judge<T: PartialEq>(
 fn excuse(answer: Answer) -> String {
     match answer {
         Answer::Failed(reason) => reason,
-        Answer::Unsupported => "runs an earlier release".to_owned(),
         Answer::Behind => "has not reached the revision in time".to_owned(),
         _ => "has missed the revision".to_owned(),
     }
@@ -263,7 +260,6 @@ impl Scanner {
     async fn scan(&self, hurry_for: Duration) -> Result<bool, String> {
         let mut scan = Scan {
             members: self.verdicts.comparable_members(),
-            unsupported: Vec::new(),
             dispute: BTreeSet::new(),
             began: Instant::now(),
             hurry_for,
@@ -303,8 +299,6 @@ impl Scanner {
             self.verdicts.set_scan_dispute(BTreeSet::new());
         }
 
-        // Members of releases without comparisons count for the majority.
-        present.extend(scan.unsupported);
         Ok(self.verdicts.are_majority(&present) && self.verdicts.disputing().is_empty())
     }
 
@@ -359,9 +353,6 @@ impl Scanner {
             if let Answer::Digest { digest, .. } = answer {
                 digests.insert(id, digest);
             } else if let Some(info) = scan.members.remove(&id) {
-                if answer == Answer::Unsupported {
-                    scan.unsupported.push(id);
-                }
                 let absent = (info.name, excuse(answer));
                 self.state.send_modify(|it| it.latest.absent.push(absent));
             } else {

@@ -6,7 +6,7 @@
 //! | `Digest` | `Digest`, `Passed` or `Behind` |
 //! | `Disputes` | `Disputes` |
 //!
-//! Any question may also end in `Failed` or `Unsupported`.
+//! Any question may also end in `Failed`.
 //!
 //! Members of different releases exchange these messages as postcard, which encodes the positions of variants and
 //! fields. So add a variant only at the end, and never change the fields of one. An earlier release cannot decode the
@@ -60,7 +60,7 @@ pub enum Answer {
     Passed,
     /// The state has not reached the index in time, or the member cannot tell yet what it has applied.
     Behind,
-    /// The member has refused the question, as a release without comparisons does. The sender makes this answer itself.
+    /// Unused. It keeps the positions of the later variants.
     Unsupported,
     /// Why there is no answer. The text continues a sentence that starts with the member's name, as in "is not ready".
     Failed(String),
