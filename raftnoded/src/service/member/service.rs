@@ -10,7 +10,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{
-        Command, Feature, Step, StepResult,
+        Command, Step, StepResult,
         etcd::{DEFAULT_NAMESPACE, Reply, Txn},
     },
     token::{InvalidToken, Token},
@@ -222,12 +222,6 @@ impl Service {
             welcome.members = replica.raft.members();
         }
         welcome
-    }
-
-    /// Returns whether the cluster has a feature, as far as this member knows.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.replica()
-            .is_some_and(|replica| replica.consensus.has_level(feature.level()))
     }
 
     /// Returns whether this member knows a leader that has a majority.

@@ -279,7 +279,7 @@ impl Scanner {
         }
 
         // `present` has the members that have compared all parts.
-        let mut present = Vec::from_iter(
+        let present = Vec::from_iter(
             scan.members
                 .keys()
                 .copied()

@@ -18,7 +18,7 @@
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
+    protocol::{Command, Effects, Run, Script, Step, StepResult, TextChange, TypedPage},
     types::{Count, Delete, List},
 };
 use raftnoded_base::engine::{EngineError, Reader, Slice};
@@ -166,11 +166,6 @@ impl Stage<'_, '_> {
     pub fn limits(&self) -> ScriptLimits {
         let policy = self.store.policy;
         ScriptLimits::new(policy.max_value_bytes as usize, policy.scale)
-    }
-
-    /// Returns whether the cluster has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
-        feature.at_level(self.store.level)
     }
 
     /// Returns a page of keys. A missing namespace has none.
