@@ -4,7 +4,6 @@
 //! them, so it never acts on a mixture of old and new settings. The dry run does the same on a batch that is dropped.
 
 use common::{
-    Error,
     protocol::{Command, Configure, Description, Fault, Losses, SettingsPreview},
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };

@@ -4,7 +4,7 @@ use raftnoded_base::{engine::EngineError, limits::MANY_KEYS};
 
 use super::*;
 use crate::state_machine::{
-    cost::estimate::{self, DataUse, UseCounts},
+    cost::estimate::{self, DataUse},
     layout::keys::Key,
 };
 

@@ -8,7 +8,6 @@ use common::{
     protocol::Undo,
     types::{EventKind, MAX_UNDO_KEYS, Put, UndoEffect, UndoReply},
 };
-use raftnoded_base::engine::Reader;
 use raftnoded_base::limits::LEVEL1_UNDO_KEY_BYTES;
 
 use crate::state_machine::commands::delete;
@@ -194,21 +193,6 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
     Ok(plan)
 }
 
-/// Returns what an undo would do.
-///
-/// # Errors
-/// [`Error::UndoConflict`], [`Error::ChangeNotFound`], [`Error::ValueNotKept`], or the history lacks the revision.
-#[cfg(test)]
-pub(crate) fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError> {
-    let log = Log::of_view(view, &undo.namespace)?;
-    Ok(plan(
-        &log,
-        undo,
-        crate::state_machine::layout::globals::clock(view)?,
-    )?
-    .reply)
-}
-
 pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError> {
     let name = &undo.namespace;
     let log = Log::open(&store.batch, name, store.index - 1)?;
@@ -239,4 +223,18 @@ pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError>
     })?;
     plan.reply.revision = store.index;
     Ok(plan.reply)
+}
+
+#[cfg(test)]
+pub(crate) mod testing {
+    use raftnoded_base::engine::Reader;
+
+    use super::*;
+    use crate::state_machine::layout::globals::clock;
+
+    /// Returns what an undo would do.
+    pub(crate) fn plan_undo(view: &dyn Reader, undo: &Undo) -> Result<UndoReply, StoreError> {
+        let log = Log::of_view(view, &undo.namespace)?;
+        Ok(plan(&log, undo, clock(view)?)?.reply)
+    }
 }

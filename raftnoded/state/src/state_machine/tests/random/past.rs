@@ -8,6 +8,7 @@ use common::{
 use proptest::{collection::vec, option, sample::Index};
 
 use super::{drafts, *};
+use crate::state_machine::commands::undo::compat::testing::plan_undo;
 
 type Event = common::types::Event;
 
@@ -267,9 +268,7 @@ impl Game {
             }));
         }
         let restored = puts.len() as u64;
-        if let Err(error) =
-            crate::state_machine::commands::undo::compat::plan_undo(self.engine(), undo)
-        {
+        if let Err(error) = plan_undo(self.engine(), undo) {
             let Error::ValueNotKept { key, .. } = Error::from(error) else {
                 panic!("no plan")
             };
