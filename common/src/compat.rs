@@ -3,10 +3,7 @@
 //! Releases up to 0.4 have no [`ProblemCode`]. They send sentences, and search them for words. Their errors cannot gain
 //! a field either. This is the only place that may look for a problem in a text.
 
-use crate::{
-    Error,
-    types::{MemberStatus, Problem, ProblemCode, Severity},
-};
+use crate::types::{MemberStatus, Problem, ProblemCode, Severity};
 
 /// Released clients search the alarms and errors of a member for the start of these words.
 pub const WAITS_FOR_DISK: &str = "waits for disk space to start";
@@ -103,15 +100,6 @@ pub fn code_of_read_only(reason: &str) -> ProblemCode {
         (true, true) => ProblemCode::VotersFull,
         (true, false) => ProblemCode::MemoryFull,
         (false, _) => ProblemCode::DiskFull,
-    }
-}
-
-/// Returns `None` if the cluster is too old for a request. The caller then falls back to an older request, or to the
-/// only result that such a cluster can have.
-pub fn if_supported<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
-    match result {
-        Err(Error::UpgradeRequired { .. }) => Ok(None),
-        result => result.map(Some),
     }
 }
 

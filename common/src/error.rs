@@ -5,13 +5,7 @@ use std::{fmt, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    protocol::Feature,
-    types::{Grant, Leader, Moment, NodeId, Rejection, Revision, ScrubStatus},
-};
-
-/// When a client of an earlier release retries after [`Error::Locked`].
-const LOCKED_RETRY: Duration = Duration::from_millis(20);
+use crate::types::{Grant, Leader, Moment, NodeId, Rejection, Revision, ScrubStatus};
 
 /// Why a request failed.
 ///
@@ -156,8 +150,8 @@ pub enum Error {
         /// Why it is not valid.
         message: String,
     },
-    /// The server rejected the connection: it has another protocol version, or the port is for members.
-    #[error("the member refused the connection: {message}")]
+    /// The client and the server share no protocol version, or the port is for members.
+    #[error("cannot use this member: {message}")]
     Incompatible {
         /// Why, and what to do next.
         message: String,
@@ -465,64 +459,6 @@ impl Error {
             // Do not use `OutcomeUnknown` here, because that code invites retries until the tag is forgotten.
             Self::ReplyErased { .. } => ErrorCode::Compacted,
             Self::NotErased { .. } => ErrorCode::NotErased,
-        }
-    }
-
-    /// Returns an error that a client with this protocol version can decode, with the same retry meaning.
-    pub(crate) fn downgrade(self, protocol: u32) -> Self {
-        match self {
-            _ if self.feature().in_protocol(protocol) => self,
-            Self::Locked { revision } => Self::Overloaded {
-                reason: format!("the large delete or undo of revision {revision} is still running"),
-                retry_after: LOCKED_RETRY,
-            },
-            Self::InProgress { .. } | Self::ReplyErased { .. } => Self::OutcomeUnknown {
-                reason: self.to_string(),
-            },
-            _ => Self::Invalid {
-                message: self.to_string(),
-            },
-        }
-    }
-
-    /// Returns the feature that brought this error. There is no wildcard, so a new error cannot be forgotten.
-    fn feature(&self) -> Feature {
-        match self {
-            Self::UpgradeRequired { .. } | Self::UpgradeBlocked { .. } => Feature::Levels,
-            Self::NoHistory { .. }
-            | Self::RevisionUnavailable { .. }
-            | Self::ValueNotKept { .. }
-            | Self::UndoConflict { .. }
-            | Self::ChangeNotFound { .. } => Feature::Histories,
-            Self::PreviewOutdated { .. } | Self::TimeUnknown { .. } => Feature::SafeUndo,
-            Self::Locked { .. } | Self::InProgress { .. } => Feature::Jobs,
-            Self::ReplyErased { .. } | Self::NotErased { .. } => Feature::Erasure,
-            Self::NotLeader { .. }
-            | Self::NoLeader { .. }
-            | Self::OutcomeUnknown { .. }
-            | Self::Overloaded { .. }
-            | Self::DeadlineExceeded { .. }
-            | Self::ShuttingDown
-            | Self::Rejected(_)
-            | Self::Compacted { .. }
-            | Self::ViewNotFound
-            | Self::BackupNotFound
-            | Self::StorageFailed { .. }
-            | Self::MemberNotFound { .. }
-            | Self::MemberExists { .. }
-            | Self::NodeUnavailable { .. }
-            | Self::QuorumAtRisk { .. }
-            | Self::ChangeInProgress { .. }
-            | Self::ReadOnly { .. }
-            | Self::TooStale { .. }
-            | Self::TooLarge { .. }
-            | Self::Invalid { .. }
-            | Self::Incompatible { .. }
-            | Self::Unauthenticated { .. }
-            | Self::Forbidden { .. }
-            | Self::OtherCluster { .. }
-            | Self::Unreachable { .. }
-            | Self::Internal { .. } => Feature::Base,
         }
     }
 

@@ -35,11 +35,10 @@
 //! - [`HyperLogLog`] counts distinct elements, and [`BloomFilter`] describes filters.
 //! - [`Error`] is the only error type, on the wire and in the client.
 //!
-//! The other modules serve tools and servers: [`api`] and [`transport`] define the protocol,
+//! The other modules serve tools and servers: [`transport`] has connections and credentials,
 //! [`snapshot`] reads and writes backups, [`token`] has the secrets of closed clusters, and `json` has
 //! the types of the HTTP API (feature `json`).
 
-pub mod api;
 pub mod client;
 #[doc(hidden)]
 pub mod compat;

@@ -71,7 +71,7 @@ async fn a_new_etcd_namespace_takes_no_default_ttl() {
     change.limits.name = "etcd".to_owned();
     change.limits.default_ttl = Change::Set(Duration::from_secs(60));
     let refused = cluster.client().await.configure(&change).await;
-    assert_eq!(refused.expect_err("TTL").cause.code(), ErrorCode::Invalid);
+    assert_eq!(refused.expect_err("TTL").code(), ErrorCode::Invalid);
 }
 
 #[tokio::test]

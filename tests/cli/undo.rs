@@ -6,7 +6,6 @@ use std::{
 };
 
 use ::redis::cmd;
-use common::{Error, types::OpenView};
 use serde_json::{Value, json};
 
 use super::{
@@ -262,11 +261,6 @@ async fn a_large_change_shows_progress_survives_ctrl_c_and_delays_readers() {
     let (_, revision) = shown
         .split_once("the cluster finishes the delete as revision ")
         .expect(&shown);
-
-    // A released client does not ask for large changes, so the member makes it retry.
-    let released = cluster.direct(0).await;
-    let view = released.read(OpenView, Default::default()).await;
-    assert!(matches!(view, Err(Error::Overloaded { .. })), "{view:?}");
 
     let save = format!("snapshot save {}/backup", cluster.directory().display());
     let readers = [

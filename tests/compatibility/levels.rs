@@ -356,7 +356,7 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
 #[tokio::test]
 async fn a_follower_forwards_the_finish() {
     let cluster = at_level(BASE_LEVEL, false).await;
-    let data = cluster.latest(1).await;
+    let data = cluster.direct(1).await.data;
     let raise = Command::RaiseLevel(LATEST);
     let reply = data.write(within(DEFAULT_TIMEOUT), None, None, raise);
     assert_eq!(reply.await.expect("reply"), Ok(Outcome::Level(LATEST)));

@@ -34,7 +34,7 @@ async fn changes_on(
     namespace: &str,
     from: Revision,
 ) -> Result<Vec<Event>, Error> {
-    let data = cluster.latest(index).await;
+    let data = cluster.direct(index).await.data;
     let mut request = WatchRequest {
         namespace: namespace.to_owned(),
         target: WatchTarget::Prefix(Bytes::new()),
@@ -62,7 +62,7 @@ async fn a_follower_serves_past_reads_changes_undo_and_purge() {
     let good = put(&space, "k", "good").await;
     let bad = put(&space, "k", "bad").await;
 
-    let follower = cluster.latest(cluster.follower().await).await;
+    let follower = cluster.direct(cluster.follower().await).await.data;
     let read = async |query| {
         let context = within(DEFAULT_TIMEOUT);
         let reply = follower.history(context, None, Consistency::Linearizable, query);

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::BytesMut;
 use common::{
-    api::DataRequest,
+    protocol::DataRequest,
     transport::{Hello, HelloReply, Service, Wire, write_postcard},
     types::Put,
 };

@@ -204,7 +204,7 @@ async fn watches_and_older_views_show_no_erased_value() {
             cluster.start_all();
             cluster.settled().await;
         }
-        let data = cluster.latest(0).await;
+        let data = cluster.direct(0).await.data;
         for &(namespace, revision) in &written {
             let request = WatchRequest {
                 namespace: namespace.to_owned(),

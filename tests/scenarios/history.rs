@@ -210,7 +210,7 @@ async fn events_between(member: &DataClient, after: Revision, last: Revision) ->
 
 /// Checks the history of a member against the lists that the writer has read.
 async fn check(run: &mut Run, index: usize, lists: &[ListReply]) {
-    let member = run.cluster.latest(index).await;
+    let member = run.cluster.direct(index).await.data;
     let (first, last) = (lists[0].revision, lists[lists.len() - 1].revision);
     let mut state = list_at(&member, first).await;
     let events = events_between(&member, first, last).await;

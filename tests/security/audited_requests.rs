@@ -86,7 +86,7 @@ async fn a_namespace_of_a_first_write_and_a_flush_of_scripts_are_audited() {
             version: 2,
         };
         let steps = vec![Step::Script(script)];
-        let run = client.request(Run {
+        let run = client.write(Run {
             steps,
             ..Run::default()
         });

@@ -6,10 +6,7 @@
 //! storage. Each opens a separate connection to the control service of that member, and sends its request once. The
 //! methods without a route are ordinary reads and writes of schedules, which go to the leader.
 
-use std::{
-    panic::AssertUnwindSafe,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tarpc::{client::RpcError, context::Context};
@@ -17,11 +14,10 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{Client, Route, link};
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::{
-        ChangeKeptLog, CheckStorage, ControlClient, Feature, KeptLogChange, ListKeptLogs, ShipLog,
-        Shipped, StorageCheck,
+        ChangeKeptLog, CheckStorage, ControlClient, KeptLogChange, ListKeptLogs, ShipLog, Shipped,
+        StorageCheck,
     },
     transport::{Credentials, context_until},
     types::{
@@ -57,8 +53,7 @@ pub struct Backup {
     control: link::Control,
     /// The way to the member, to connect again with a new token.
     route: Route,
-    /// Credentials are not unwind safe, but released versions of `Backup` are. The wrapper keeps that promise.
-    credentials: AssertUnwindSafe<Option<Credentials>>,
+    credentials: Option<Credentials>,
     about: OpenBackupReply,
     /// The number of bytes read so far.
     offset: u64,
@@ -104,7 +99,7 @@ impl Backup {
             about: reply(opened, timeout)?,
             control,
             route,
-            credentials: AssertUnwindSafe(client.credentials().cloned()),
+            credentials: client.credentials().cloned(),
             offset: 0,
             timeout,
         })
@@ -129,7 +124,7 @@ impl Backup {
         let read = self.read().await;
 
         // The token may be rotated during a long backup. Connect with the new one, and continue at the same offset.
-        if let (Err(Error::Unauthenticated { .. }), Some(credentials)) = (&read, &*self.credentials)
+        if let (Err(Error::Unauthenticated { .. }), Some(credentials)) = (&read, &self.credentials)
             && credentials
                 .await_reload(self.control.token.as_ref(), Instant::now() + self.timeout)
                 .await
@@ -213,8 +208,8 @@ impl Client {
         reply(control.trigger_snapshot(context).await, timeout)
     }
 
-    /// Tests whether a member can use external storage. See
-    /// [`Control::test_storage`](crate::api::Control::test_storage).
+    /// Tests whether a member can use external storage. It writes a small file below the URL, reads it back, and tries
+    /// to delete it.
     ///
     /// # Errors
     /// [`Error::StorageFailed`], or why the member cannot be reached.
@@ -262,16 +257,15 @@ impl Client {
                 keep: keep_log,
             },
         };
-        Ok(*self.request(Box::new(request)).await?)
+        Ok(*self.write(Box::new(request)).await?)
     }
 
-    /// Lists the schedules that keep the log, ordered by name. A cluster of an earlier release has none.
+    /// Lists the schedules that keep the log, ordered by name.
     ///
     /// # Errors
     /// See [`Client::read`].
     pub async fn kept_logs(&self) -> Result<Vec<KeptLog>, Error> {
-        let reply = self.ask(ListKeptLogs, Consistency::Linearizable).await;
-        Ok(if_supported(reply)?.unwrap_or_default())
+        self.read(ListKeptLogs, Consistency::Linearizable).await
     }
 
     /// Lists the periods that the storage of a schedule can restore, newest first, as a member sees them. There are none
@@ -285,17 +279,8 @@ impl Client {
         schedule: &str,
         timeout: Duration,
     ) -> Result<Vec<RestorablePeriod>, Error> {
-        let context = context_until(Instant::now() + timeout);
-        let route = route.into();
-        let control =
-            link::control(&route, self.credentials(), timeout.min(CONNECT_TIMEOUT)).await?;
-
-        // An earlier release stores no log, so it has no periods. That is no error, unlike in `control_with`.
-        if !Feature::KeptLogs.in_protocol(control.protocol) {
-            return Ok(Vec::new());
-        }
-
-        let listed = control.client.list_periods(context, schedule.to_owned());
+        let (control, context) = self.control(route, timeout).await?;
+        let listed = control.list_periods(context, schedule.to_owned());
         reply(listed.await, timeout)
     }
 
@@ -307,9 +292,7 @@ impl Client {
         request: CheckStorage,
         timeout: Duration,
     ) -> Result<StorageCheck, Error> {
-        let context = context_until(Instant::now() + timeout);
-        let connecting = self.control_with(Feature::Inventories, route, timeout);
-        let control = connecting.await?;
+        let (control, context) = self.control(route, timeout).await?;
         reply(control.check_storage(context, request).await, timeout)
     }
 
@@ -321,9 +304,7 @@ impl Client {
         request: ShipLog,
         timeout: Duration,
     ) -> Result<Shipped, Error> {
-        let context = context_until(Instant::now() + timeout);
-        let connecting = self.control_with(Feature::ShippingMembers, route, timeout);
-        let control = connecting.await?;
+        let (control, context) = self.control(route, timeout).await?;
         reply(control.ship_log(context, request).await, timeout)
     }
 
@@ -352,27 +333,5 @@ impl Client {
         let route = route.into();
         let connecting = link::control(&route, self.credentials(), timeout.min(CONNECT_TIMEOUT));
         Ok((connecting.await?.client, context_until(deadline)))
-    }
-
-    /// Connects like [`Client::control`], but fails if the release of the member lacks a feature. The caller makes the
-    /// context, before this call, so that its timeout includes the time to connect.
-    async fn control_with(
-        &self,
-        feature: Feature,
-        route: impl Into<Route>,
-        timeout: Duration,
-    ) -> Result<ControlClient, Error> {
-        let control = link::control(
-            &route.into(),
-            self.credentials(),
-            timeout.min(CONNECT_TIMEOUT),
-        )
-        .await?;
-
-        if !feature.in_protocol(control.protocol) {
-            let reason = "the member runs an earlier release".to_owned();
-            return Err(Error::UpgradeRequired { reason });
-        }
-        Ok(control.client)
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Client;
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::{
         Cache, CacheInfo, CacheInfos, DescribeCaches, Description, ListCaches, SetEviction,
@@ -23,23 +22,19 @@ impl Client {
     /// See [`Client::write`].
     pub async fn set_eviction(&self, namespace: &str, is_on: bool) -> Result<(), Error> {
         let namespace = namespace.to_owned();
-        self.request(SetEviction { namespace, is_on }).await
+        self.write(SetEviction { namespace, is_on }).await
     }
 
     /// Returns the namespaces that evict keys. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
     pub async fn caches(&self, consistency: Consistency) -> Result<Vec<Cache>, Error> {
-        let reply = self.ask(ListCaches, consistency).await;
-        Ok(if_supported(reply)?.unwrap_or_default())
+        self.read(ListCaches, consistency).await
     }
 
     /// Returns the policy and the counts of each cache. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
     pub async fn describe_caches(&self, consistency: Consistency) -> Result<CacheInfos, Error> {
-        match if_supported(self.ask(DescribeCaches, consistency).await)? {
-            Some(caches) => Ok(caches),
-            None => self.describe_basic_caches(consistency).await,
-        }
+        self.read(DescribeCaches, consistency).await
     }
 
     /// Starts to count the keys that a namespace evicts. Only `raftnoded` and `raftctl` may use it.

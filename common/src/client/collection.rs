@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::Client;
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::{
         HasLargeHashes, Mutation, OnCollection, ReadGroups, Rows, Run, SetLargeHashes, Step,
@@ -45,14 +44,8 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
-        let groups = ReadGroups {
-            read: read.clone(),
-            rows,
-        };
-        match if_supported(self.ask_at(groups, moment, consistency).await)? {
-            Some(page) => Ok(*page),
-            None => self.page_without_groups(read, moment, consistency).await,
-        }
+        let groups = ReadGroups { read, rows };
+        Ok(*self.ask_at(groups, moment, consistency).await?)
     }
 
     /// Reads a key. Returns the [description](crate::types::Entry::collection) of a collection that has no value.
@@ -105,7 +98,7 @@ impl Client {
     /// See [`Client::write`].
     pub async fn set_large_hashes(&self, namespace: &str, is_on: bool) -> Result<(), Error> {
         let namespace = namespace.to_owned();
-        self.request(SetLargeHashes { namespace, is_on }).await
+        self.write(SetLargeHashes { namespace, is_on }).await
     }
 
     /// Returns the setting of [`set_large_hashes`](Self::set_large_hashes).
@@ -115,8 +108,7 @@ impl Client {
     pub async fn has_large_hashes(&self, namespace: &str) -> Result<bool, Error> {
         let namespace = namespace.to_owned();
         let query = HasLargeHashes { namespace };
-        let reply = self.ask(query, Consistency::Linearizable).await;
-        Ok(if_supported(reply)?.unwrap_or_default())
+        self.read(query, Consistency::Linearizable).await
     }
 }
 
@@ -229,7 +221,7 @@ impl Loader {
             steps,
             all_or_none: true,
         };
-        let reply = self.client.request(run).await?;
+        let reply = self.client.write(run).await?;
         let Some(results) = reply.results else {
             return Ok(None);
         };

@@ -2,7 +2,6 @@
 
 use super::Client;
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::etcd::{self, ListTenants, Tenants},
     types::{Consistency, CreateNamespace, NamespaceInfo},
@@ -17,13 +16,12 @@ impl Client {
         &self,
         create: CreateNamespace,
     ) -> Result<NamespaceInfo, Error> {
-        self.request(etcd::CreateNamespace(create)).await
+        self.write(etcd::CreateNamespace(create)).await
     }
 
     /// Returns the etcd namespaces, and the tokens that name one. Only `raftctl` may use it.
     #[doc(hidden)]
     pub async fn etcd_tenants(&self, consistency: Consistency) -> Result<Tenants, Error> {
-        let reply = self.ask(ListTenants, consistency).await;
-        Ok(if_supported(reply)?.unwrap_or_default())
+        self.read(ListTenants, consistency).await
     }
 }

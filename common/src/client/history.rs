@@ -8,7 +8,7 @@ use futures::{Stream, future::BoxFuture};
 use super::{Client, Namespace, request::all_pages};
 use crate::{
     error::Error,
-    protocol::{Description, ListChanges, PurgeHistory, Query, SetHistory, mismatch},
+    protocol::{Description, ListChanges, PurgeHistory, SetHistory},
     types::{
         Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
         WatchTarget,
@@ -61,7 +61,7 @@ impl Namespace {
             max_age,
             max_bytes,
         };
-        self.client.request(set).await
+        self.client.write(set).await
     }
 
     /// Erases the whole history. Returns the revision of the purge. Current values stay.
@@ -82,7 +82,7 @@ impl Namespace {
 
     async fn purge(&self, key: Option<Bytes>) -> Result<Revision, Error> {
         let namespace = self.name.clone();
-        self.client.request(PurgeHistory { namespace, key }).await
+        self.client.write(PurgeHistory { namespace, key }).await
     }
 }
 
@@ -98,9 +98,8 @@ impl Client {
         moment: impl Into<Moment>,
         consistency: Consistency,
     ) -> Result<Q::Reply, Error> {
-        let past = (moment.into(), Query::from(query));
-        let reply = self.ask_history(past, consistency).await?;
-        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
+        let past = (moment.into(), query.into_request());
+        Q::reply(self.ask_history(past, consistency).await?)
     }
 
     /// Like [`describe_settings`](Self::describe_settings), but the history also has its reach. Only `raftnoded` and

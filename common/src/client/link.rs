@@ -20,9 +20,8 @@ use crate::{
     protocol::{ControlClient, DataClient, EmbeddedMember, Lineage},
     token::Token,
     transport::{
-        self, AwaitLeader, Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL,
-        MAX_REPLY_BYTES, PROTOCOL_VERSION, Reload, Service, Welcome, Wire, context_until, names,
-        reframe,
+        self, AwaitLeader, Connection, Credentials, Hello, HelloReply, MAX_REPLY_BYTES,
+        PROTOCOL_VERSION, Reload, Service, Welcome, Wire, context_until, names, reframe,
     },
     types::{Leader, NodeId, Revision},
 };
@@ -244,8 +243,8 @@ type Opened<Req, Resp> = (
 /// Opens a connection, with its handshake. Tries again if the token is rejected and has been replaced.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if nobody responds, [`Error::Incompatible`] or [`Error::Unauthenticated`] if
-/// the member rejects this client, [`Error::Overloaded`] if it has too many connections.
+/// [`Error::Unreachable`] if nobody responds, [`Error::Incompatible`] if the member is too old or too new,
+/// [`Error::Unauthenticated`] if it rejects this client, [`Error::Overloaded`] if it has too many connections.
 async fn connect<Req, Resp>(
     address: &str,
     credentials: Option<&Credentials>,
@@ -306,21 +305,8 @@ where
 
     hello.token = credentials.and_then(|credentials| credentials.token().cloned());
 
-    // Offer the latest protocol. raftnode 0.1 accepts only its own version, so offer that one after a refusal.
-    hello.protocol = LATEST_PROTOCOL;
-    let opened = async {
-        loop {
-            let targets = names::resolve(address);
-            match greet(address, targets, credentials, &hello, timeout).await {
-                Ok(Ok((_, HelloReply::Refused { .. }))) if hello.protocol > PROTOCOL_VERSION => {
-                    hello.protocol = PROTOCOL_VERSION;
-                }
-                greeted => return greeted,
-            }
-        }
-    }
-    .await;
-
+    let targets = names::resolve(address);
+    let opened = greet(address, targets, credentials, &hello, timeout).await;
     let opened = opened.map_err(|_| no_reply(timeout))?;
     let (connection, reply) = opened.map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => Error::Unauthenticated {
@@ -332,6 +318,14 @@ where
     })?;
 
     match reply {
+        // A member offers its own highest version if that is lower than the client's.
+        HelloReply::Welcome(welcome) if welcome.protocol < PROTOCOL_VERSION => {
+            let message = format!(
+                "{address} runs raftnode 0.5 or earlier, and this client needs 0.6 or later; \
+                 upgrade the cluster, or use the client of its release"
+            );
+            Err(Error::Incompatible { message })
+        }
         HelloReply::Welcome(welcome) => {
             Ok((reframe(connection, MAX_REPLY_BYTES), welcome, hello.token))
         }
@@ -352,8 +346,6 @@ where
 #[derive(Clone)]
 pub(super) struct Control {
     pub(super) client: ControlClient,
-    /// The protocol version of the connection.
-    pub(super) protocol: u32,
     /// Whether another member relays it.
     pub(super) relayed: bool,
     /// The token that opened it.
@@ -369,9 +361,8 @@ pub(super) async fn control(
     credentials: Option<&Credentials>,
     timeout: Duration,
 ) -> Result<Control, Error> {
-    let connected = |(connection, welcome, token): Opened<_, _>, relayed| Control {
+    let connected = |(connection, _, token): Opened<_, _>, relayed| Control {
         token,
-        protocol: welcome.protocol,
         client: ControlClient::new(client_config(), connection).spawn(),
         relayed,
     };

@@ -10,7 +10,7 @@ use tarpc::{client::RpcError, context::Context};
 use super::{Client, Route, backup::reply, link, retry::MIN_BACKOFF};
 use crate::{
     error::Error,
-    protocol::{Compare, Comparison, ControlClient, Feature},
+    protocol::{Compare, Comparison, ControlClient},
     transport::context_until,
     types::{
         AddMemberRequest, Leader, Member, RemoveMemberRequest, SetMemberRequest,
@@ -19,7 +19,7 @@ use crate::{
 };
 
 impl Client {
-    /// Adds a node as a learner. See [`Control::add_member`](crate::api::Control::add_member).
+    /// Adds a node as a learner.
     ///
     /// # Errors
     /// [`Error`]
@@ -70,11 +70,6 @@ impl Client {
     pub async fn compare_at(&self, route: Route, request: Compare) -> Result<Comparison, Error> {
         let context = context_until(Instant::now() + self.timeout);
         let control = link::control(&route, self.credentials(), self.timeout).await?;
-        if !Feature::Comparisons.in_protocol(control.protocol) {
-            let message = "the member runs a release that cannot compare data; upgrade all members";
-            let message = message.to_owned();
-            return Err(Error::Invalid { message });
-        }
         reply(control.client.compare(context, request).await, self.timeout)
     }
 

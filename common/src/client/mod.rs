@@ -18,7 +18,6 @@ mod backup;
 mod cache;
 mod call;
 mod collection;
-mod compat;
 mod coordination;
 mod diff;
 mod dispatch;
@@ -66,7 +65,6 @@ pub use coordination::{Contender, LockRequest};
 pub use diff::DiffRequest;
 pub use history::HistoryRequest;
 pub use link::Route;
-pub use local::LocalMember;
 pub use namespace::Namespace;
 pub use observer::{Observer, Report};
 pub use request::{ReadRequest, WriteRequest};
@@ -149,7 +147,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Unreachable`] if no endpoint responds, [`Error::Overloaded`] if all have too many
-    /// connections, [`Error::Incompatible`] or [`Error::Unauthenticated`] if they reject this client.
+    /// connections, [`Error::Unauthenticated`] if they reject this client, [`Error::Incompatible`] if they run a
+    /// release before 0.6.
     pub async fn connect(config: ClientConfig) -> Result<Self, Error> {
         let client = Self::new(config);
         let timeout = client.timeout;
@@ -168,16 +167,7 @@ impl Client {
 
     /// Creates a client of a member in the same process. It calls this member without a connection,
     /// and connects to the others with `credentials`. `timeout` is the longest for
-    /// [`Client::with_timeout`].
-    pub fn local(
-        member: Arc<dyn LocalMember>,
-        timeout: Duration,
-        credentials: Option<Credentials>,
-    ) -> Self {
-        Self::embedded(Arc::new(local::Adapter(member)), timeout, credentials)
-    }
-
-    /// See [`Client::local`]. Only `raftnoded` may use it.
+    /// [`Client::with_timeout`]. Only `raftnoded` may use it.
     #[doc(hidden)]
     pub fn embedded(
         member: Arc<dyn EmbeddedMember>,

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::future::OptionFuture;
 use tarpc::client::RpcError;
 
 use super::{
@@ -13,11 +12,10 @@ use super::{
 };
 use crate::{
     error::{Error, format_duration},
-    protocol::{FIRST_COMMAND_VERSION, Feature, ListTopics},
+    protocol::ListTopics,
     transport::{Credentials, context_until},
     types::{
-        Activity, ActivityRequest, ConnectedClient, FeatureLevel, MemberDetails, MemberStatus,
-        SetLogLevelRequest,
+        Activity, ActivityRequest, ConnectedClient, MemberDetails, MemberStatus, SetLogLevelRequest,
     },
 };
 
@@ -25,9 +23,9 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// The fields that all releases have.
+    /// The fields with a fixed encoding.
     pub status: MemberStatus,
-    /// The newer fields.
+    /// The fields that a release may add to.
     pub details: MemberDetails,
     /// Whether another member relayed the connection.
     pub relayed: bool,
@@ -36,25 +34,13 @@ pub struct Report {
 impl Control {
     async fn report(&self, deadline: Instant) -> Result<Report, Error> {
         let context = context_until(deadline);
-        let has_details = Feature::Levels.in_protocol(self.protocol);
-        let details = has_details.then(|| self.client.details(context));
         let (status, details) =
-            futures::join!(self.client.status(context), OptionFuture::from(details));
+            futures::join!(self.client.status(context), self.client.details(context));
         let status = status.map_err(broken)??;
-        let details = match details {
-            Some(json) => serde_json::from_str(&json.map_err(broken)??).map_err(|error| {
-                let message = format!("its status cannot be read: {error}");
-                Error::Internal { message }
-            })?,
-            // The member or its relay runs raftnode 0.1, so the cluster is at level 0.
-            None => {
-                let version = FeatureLevel::try_from(status.formats.command).unwrap_or_default();
-                MemberDetails {
-                    supported_level: version.saturating_sub(FIRST_COMMAND_VERSION),
-                    ..MemberDetails::default()
-                }
-            }
-        };
+        let details = serde_json::from_str(&details.map_err(broken)??).map_err(|error| {
+            let message = format!("its status cannot be read: {error}");
+            Error::Internal { message }
+        })?;
         Ok(Report {
             status,
             details,
@@ -94,7 +80,7 @@ impl Client {
     /// Returns the open connections of a member, oldest first. It needs the grant `monitor`.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if the member does not respond, [`Error::UpgradeRequired`] if it runs release 0.1.
+    /// [`Error::Unreachable`] if the member does not respond.
     pub async fn clients_of(
         &self,
         route: impl Into<Route>,
@@ -102,10 +88,6 @@ impl Client {
     ) -> Result<Vec<ConnectedClient>, Error> {
         let context = context_until(Instant::now() + timeout);
         let control = link::control(&route.into(), self.credentials(), timeout).await?;
-        if !Feature::ClientList.in_protocol(control.protocol) {
-            let reason = "the member runs an older release".to_owned();
-            return Err(Error::UpgradeRequired { reason });
-        }
         let json = reply(control.client.clients(context).await, timeout)?;
         serde_json::from_str(&json).map_err(|error| Error::Internal {
             message: format!("its clients cannot be read: {error}"),
@@ -196,9 +178,6 @@ impl Observer {
         timeout: Duration,
     ) -> Result<Vec<(Bytes, u64)>, Error> {
         self.ask(timeout, |control, deadline| async move {
-            if !Feature::Messages.in_protocol(control.protocol) {
-                return Ok(Vec::new());
-            }
             let topics = control
                 .client
                 .topics(context_until(deadline), request.clone());

@@ -11,8 +11,8 @@ use super::{Client, call::require, local::Line, retry::Kind};
 use crate::{
     error::Error,
     protocol::{
-        DataClient, Feature, HistoryQuery, HistoryReply, Payload, Query, QueryReply, ReadIndex,
-        Since, TypedList, Witness, mismatch,
+        DataClient, HistoryQuery, HistoryReply, Payload, Query, QueryReply, ReadIndex, Since,
+        TypedList, Witness,
     },
     transport::context_until,
     types::{self, Consistency, Moment, ReadQuery},
@@ -28,30 +28,14 @@ impl Client {
         query: Q,
         consistency: Consistency,
     ) -> Result<Q::Reply, Error> {
-        let reply = self.query(&Query::from(query), consistency).await?;
-        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
+        Q::reply(self.run(&query.into_request(), consistency).await?)
     }
 
     /// Runs any query. See [`Client::read`].
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn run(
-        &self,
-        query: &types::Query,
-        consistency: Consistency,
-    ) -> Result<types::QueryReply, Error> {
-        let reply = self.query(&query.clone().into(), consistency).await?;
-        reply.into_public().ok_or_else(mismatch)
-    }
-
-    /// See [`Client::run`]. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn query(
-        &self,
-        query: &Query,
-        consistency: Consistency,
-    ) -> Result<QueryReply, Error> {
+    pub async fn run(&self, query: &Query, consistency: Consistency) -> Result<QueryReply, Error> {
         let consistency = match query {
             // Only the leader keeps the view of a list, so a stale read must not go to another member.
             Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
@@ -77,18 +61,7 @@ impl Client {
         sender.is_ok_and(|sender| right(&sender))
     }
 
-    /// Like [`Client::read`], for the payload of any query. Only `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn ask<P: Payload<Query>>(
-        &self,
-        payload: P,
-        consistency: Consistency,
-    ) -> Result<P::Reply, Error> {
-        let query = payload.into_request();
-        P::reply(self.query(&query, consistency).await?)
-    }
-
-    /// Like [`Client::ask`], but reads a past state if there is a moment.
+    /// Like [`Client::read`], but reads a past state if there is a moment.
     pub(super) async fn ask_at<P: Payload<Query>>(
         &self,
         payload: P,
@@ -96,7 +69,7 @@ impl Client {
         consistency: Consistency,
     ) -> Result<P::Reply, Error> {
         match moment {
-            None => self.ask(payload, consistency).await,
+            None => self.read(payload, consistency).await,
             Some(moment) => {
                 let past = (moment, payload.into_request());
                 P::reply(self.ask_history(past, consistency).await?)
@@ -121,21 +94,6 @@ impl Client {
         query: &HistoryQuery,
         consistency: Consistency,
     ) -> Result<HistoryReply, Error> {
-        match (self.send_history(query, consistency).await, query) {
-            // An older member does not know relative times, so ask it for a date instead.
-            (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
-                // Boxed to keep the request's future small.
-                Box::pin(self.read_by_date(*ago, query, consistency)).await
-            }
-            (reply, _) => reply,
-        }
-    }
-
-    pub(super) async fn send_history(
-        &self,
-        query: &HistoryQuery,
-        consistency: Consistency,
-    ) -> Result<HistoryReply, Error> {
         self.send_read(query.since(), consistency, |data, context| {
             let query = query.clone();
             async move {
@@ -153,12 +111,8 @@ impl Client {
         let ask = |data: DataClient<Line>, context| async move {
             data.read_index(context, witness).await
         };
-        self.send_read(
-            Feature::FollowerReads.into(),
-            Consistency::Linearizable,
-            ask,
-        )
-        .await
+        self.send_read(Since::BASE, Consistency::Linearizable, ask)
+            .await
     }
 
     /// Returns whether the leader itself replies on the connection for writes. Only `raftnoded` may use it.
@@ -201,8 +155,6 @@ impl Client {
                 // The member cannot serve the read now, so ask the leader below.
                 Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
                 Ok(reply) => return reply,
-                // A `LocalMember` does not know the query. The call below checks the protocol.
-                Err(RpcError::Send(_)) => {}
                 Err(_) => return Err(self.not_sent(None)),
             }
         }

@@ -8,6 +8,7 @@ use futures::{Stream, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use super::Client;
 use crate::{
     error::Error,
+    protocol::{Payload, Query},
     types::{
         Comparison, Condition, Consistency, Count, CreateNamespace, Delete, DeleteNamespace, Entry,
         Get, Increment, LeaseId, Lifetime, List, Moment, NamespaceSettings, Operation, Put,
@@ -199,7 +200,7 @@ impl WriteRequest<DeleteNamespace> {
 /// A read that is sent when it is awaited. It is linearizable by default, and returns a `T`.
 #[must_use = "a read is sent when it is awaited"]
 #[derive(Clone)]
-pub struct ReadRequest<Q: ReadQuery, T = <Q as ReadQuery>::Reply> {
+pub struct ReadRequest<Q: ReadQuery, T = <Q as Payload<Query>>::Reply> {
     client: Client,
     query: Q,
     consistency: Consistency,

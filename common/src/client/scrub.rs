@@ -37,7 +37,7 @@ impl Namespace {
         let scrub = Scrub {
             namespace: self.name.clone(),
         };
-        let revision = self.client.request(scrub.clone()).await?;
+        let revision = self.client.write(scrub.clone()).await?;
         let mut healthy_at = Instant::now();
         loop {
             let asked = self.client.ask_history(scrub.clone(), Linearizable).await;

@@ -1,10 +1,7 @@
 //! Values with their [`ValueType`]. Only `raftnoded` and `raftctl` may use these methods.
-//!
-//! A cluster without [`Feature::ValueTypes`](crate::protocol::Feature::ValueTypes) has no types, so reads return none.
 
 use super::Client;
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::{
         Command, Payload, ReadSteps, Run, Step, StepResult, TypedList, TypedPage, TypedPut,
@@ -18,9 +15,9 @@ use crate::{
 
 #[doc(hidden)]
 impl Client {
-    /// Stores a value. Fails with [`Error::UpgradeRequired`] if the cluster cannot store its type.
+    /// Stores a value with its type.
     pub async fn put_typed(&self, typed: TypedPut) -> Result<PutReply, Error> {
-        <TypedPut as Payload<Command>>::reply(self.submit(&typed.into_command()).await?)
+        <TypedPut as Payload<Command>>::reply(self.apply(&typed.into_command()).await?)
     }
 
     /// Stores all values or none. Returns `None` if a comparison or a condition does not hold.
@@ -60,7 +57,7 @@ impl Client {
             steps: delete.chain(puts.into_iter().map(Step::from)).collect(),
             all_or_none: true,
         };
-        let reply = self.request(run).await?;
+        let reply = self.write(run).await?;
         let Some(results) = reply.results else {
             return Ok(None);
         };
@@ -71,7 +68,7 @@ impl Client {
         Ok(Some((reply.revision, replies?)))
     }
 
-    /// Stores values without types. Unlike a run, a transaction is atomic at every feature level.
+    /// Stores values without types. Unlike a run, a transaction fails as a whole after any rejection.
     async fn change_in_txn(
         &self,
         compare: Vec<Comparison>,
@@ -103,9 +100,10 @@ impl Client {
     pub async fn get_typed(&self, get: &Get) -> Result<(Option<Entry>, Option<ValueType>), Error> {
         // A reply is cut only after a large value, so the type comes first.
         let steps = vec![Step::GetType(get.clone()), Step::Get(get.clone())];
-        let reply = self.ask(ReadSteps(steps), Consistency::Linearizable).await;
-        let results = if_supported(reply)?.map_or_else(Vec::new, |reply| reply.results);
-        match <[StepResult; 2]>::try_from(results) {
+        let reply = self
+            .read(ReadSteps(steps), Consistency::Linearizable)
+            .await?;
+        match <[StepResult; 2]>::try_from(reply.results) {
             Ok([StepResult::Type(value_type), StepResult::Entry(Some(entry))])
                 if entry.bloom.is_none() && entry.collection().is_none() =>
             {
@@ -127,22 +125,15 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<TypedPage, Error> {
-        let typed = self.ask_at(TypedList(list.clone()), moment, consistency);
-        match if_supported(typed.await)? {
-            Some(page) => Ok(page),
-            None => Ok(self.ask_at(list, moment, consistency).await?.into()),
-        }
+        self.ask_at(TypedList(list), moment, consistency).await
     }
 
-    /// Like [`Client::list_typed`], with the elements of short collections. A past state and an old cluster have none.
+    /// Like [`Client::list_typed`], with the elements of short collections. A past state has none.
     pub async fn list_whole(&self, list: List, moment: Option<Moment>) -> Result<WholePage, Error> {
         let consistency = Consistency::Linearizable;
-
-        if moment.is_none()
-            && let Some(page) = if_supported(self.ask(WholeList(list.clone()), consistency).await)?
-        {
-            return Ok(page);
+        match moment {
+            None => self.read(WholeList(list), consistency).await,
+            Some(_) => Ok(self.list_typed(list, moment, consistency).await?.into()),
         }
-        Ok(self.list_typed(list, moment, consistency).await?.into())
     }
 }

@@ -7,7 +7,6 @@ use futures::future::BoxFuture;
 
 use super::{Client, Namespace};
 use crate::{
-    compat::if_supported,
     error::Error,
     protocol::{FindJob, JobOutcome, Newer, Outcome, PreviewDelete, Revert, Reverted},
     types::{
@@ -239,10 +238,7 @@ impl UndoRequest {
         if !self.seeks_delete() {
             return Ok(self);
         }
-        let Some(preview) = if_supported(self.preview().await)? else {
-            return Ok(self);
-        };
-
+        let preview = self.preview().await?;
         Ok(match preview.is_of_delete() {
             true => self.revision(preview.effects.undone),
             false => self,
@@ -267,10 +263,10 @@ impl IntoFuture for UndoRequest {
             let undo = self.with_delete().await?;
             let (client, revert) = (&undo.client, undo.payload());
             match (revert.to_undo(), undo.is_dry_run) {
-                (Some(released), true) => client.ask_history(released, Linearizable).await,
-                (Some(released), false) => Ok(*client.request(released).await?),
+                (Some(plain), true) => client.ask_history(plain, Linearizable).await,
+                (Some(plain), false) => Ok(*client.write(plain).await?),
                 (None, true) => Ok(undo.preview().await?.effects),
-                (None, false) => Ok(*client.request(revert).await?),
+                (None, false) => Ok(*client.write(revert).await?),
             }
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! A write goes through three steps:
 //!
-//! 1. [`Client::submit`] takes a [`Tag`] from the client's [sessions](super::session).
+//! 1. [`Client::apply`] takes a [`Tag`] from the client's [sessions](super::session).
 //! 2. [`Client::send`] puts the tag and the command into a request.
 //! 3. [`Client::call`] repeats that request until the leader replies.
 //!
@@ -22,8 +22,8 @@ use super::{
 };
 use crate::{
     error::Error,
-    protocol::{Command, Outcome, Payload, Requeue, Retry, Run, Step, mismatch},
-    types::{self, FeatureLevel, OpenSession, Rejection, Tag, WriteCommand},
+    protocol::{Command, Outcome, Payload, Requeue, Retry, Run, Step},
+    types::{FeatureLevel, OpenSession, Rejection, Tag, WriteCommand},
 };
 
 /// The timeout of a write that has none.
@@ -36,20 +36,7 @@ impl Client {
     /// [`Error::Rejected`] if the command changed nothing, [`Error::OutcomeUnknown`] if its reply was
     /// lost, or why it was not sent.
     pub async fn write<C: WriteCommand>(&self, command: C) -> Result<C::Reply, Error> {
-        let outcome = self.submit(&Command::from(command)).await?;
-        outcome
-            .into_public()
-            .and_then(C::reply)
-            .ok_or_else(mismatch)
-    }
-
-    /// Applies any command. See [`Client::write`].
-    ///
-    /// # Errors
-    /// See [`Client::write`].
-    pub async fn apply(&self, command: &types::Command) -> Result<types::Outcome, Error> {
-        let outcome = self.submit(&command.clone().into()).await?;
-        outcome.into_public().ok_or_else(mismatch)
+        C::reply(self.apply(&command.into_request()).await?)
     }
 
     /// Raises the feature level of the cluster, and returns the level that it has then. After that, no
@@ -59,19 +46,14 @@ impl Client {
     /// [`Error::UpgradeBlocked`] or [`Error::UpgradeRequired`] unless all members run and support the
     /// level. See [`Client::write`], too.
     pub async fn finish_upgrade(&self, level: FeatureLevel) -> Result<FeatureLevel, Error> {
-        self.request(level).await
+        self.write(level).await
     }
 
-    /// Like [`Client::write`], for the payload of any command. Only `raftnoded` and `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn request<P: Payload<Command>>(&self, payload: P) -> Result<P::Reply, Error> {
-        let command = payload.into_request();
-        P::reply(self.submit(&command).await?)
-    }
-
-    /// See [`Client::apply`]. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn submit(&self, command: &Command) -> Result<Outcome, Error> {
+    /// Applies any command. See [`Client::write`].
+    ///
+    /// # Errors
+    /// See [`Client::write`].
+    pub async fn apply(&self, command: &Command) -> Result<Outcome, Error> {
         let deadline = Instant::now() + self.write_timeout();
 
         // A command that is safe to repeat needs no tag.

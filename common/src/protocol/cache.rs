@@ -68,7 +68,7 @@ pub struct DescribeCaches;
 /// The policy of a cache, and its counts since it became one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheInfo {
-    /// `None` without [`Feature::LruCaches`](super::Feature::LruCaches).
+    /// `None` in the [sum](Self::total) of several caches.
     pub policy: Option<EvictionPolicy>,
     pub evicted: u64,
     /// The reads that have found their key.

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BitField, BitLookup, BitOperator, Claimed, Feature, GroupChange, GroupLookup, Since};
+use super::{BitField, BitLookup, BitOperator, Claimed, GroupChange, GroupLookup};
 use crate::types::{CollectionKind, Element, Lifetime, Score, StreamId};
 
 /// An operation on a collection of one type.
@@ -17,17 +17,6 @@ pub struct OnCollection<T> {
     pub key: Bytes,
     pub kind: CollectionKind,
     pub operation: T,
-}
-
-impl<T> OnCollection<T> {
-    /// Returns the first version and level that have its type, and the feature of its operation.
-    pub(super) fn since(&self, operation: fn(&T) -> Feature) -> Since {
-        let kind = match self.kind == CollectionKind::Bitmap {
-            true => Feature::Bitmaps,
-            false => Feature::Collections,
-        };
-        Since::from(kind).and(operation(&self.operation))
-    }
 }
 
 /// A read, with its [`Answer`].
@@ -185,14 +174,6 @@ pub enum Mutation {
 }
 
 impl Lookup {
-    pub(super) fn feature(&self) -> Feature {
-        match matches!(self, Self::Groups(_)) {
-            true => Feature::ConsumerGroups,
-            false if matches!(self, Self::Bits(_)) => Feature::Bitmaps,
-            false => Feature::Collections,
-        }
-    }
-
     /// Returns the other keys that it reads.
     pub fn sources(&self) -> &[Bytes] {
         match self {
@@ -213,19 +194,6 @@ impl Lookup {
 }
 
 impl Mutation {
-    pub(super) fn feature(&self) -> Feature {
-        let is_row = |it: &Element| it.of_group().is_some();
-        let loads_groups =
-            matches!(self, Self::Load { elements, .. } if elements.iter().any(is_row));
-        match loads_groups || matches!(self, Self::Group(..)) {
-            true => Feature::ConsumerGroups,
-            false if matches!(self, Self::SetBits(_) | Self::CombineBits(..)) => Feature::Bitmaps,
-            false if matches!(self, Self::StoreSorted(_)) => Feature::SortedLists,
-            false if matches!(self, Self::StoreCopy(_)) => Feature::Copies,
-            false => Feature::Collections,
-        }
-    }
-
     /// Returns whether it removes elements, and would remove no others if it ran again. So it can run in parts.
     /// The caller subtracts each part from the limit of a trim.
     pub fn can_shrink(&self) -> bool {

@@ -9,8 +9,9 @@ pub trait Request {
 }
 
 /// The payload of a variant of `R`. Its reply has one type.
-pub trait Payload<R: Request> {
-    type Reply;
+pub trait Payload<R: Request>: Send + 'static {
+    /// The content of the reply.
+    type Reply: Send;
 
     /// Returns the variant with this payload.
     fn into_request(self) -> R;
@@ -77,18 +78,21 @@ macro_rules! payload {
     };
 }
 
-/// Defines an enum of requests: the variants of the public enum with the same name, then newer ones.
-macro_rules! requests {
-    (
-        $(#[$doc:meta])* $name:ident($it:ident) -> $replies:ident
-        public { $($public:tt)* } newer { $($newer:tt)* }
-    ) => {
-        requests!(@all $(#[$doc])* $name($it) -> $replies { $($public)* $($newer)* });
-        requests!(@public $name { $($public)* });
+/// Expands to the last column of a row, or to its default.
+macro_rules! since {
+    () => {
+        Since::BASE
     };
-    (@all $(#[$doc:meta])* $name:ident($it:ident) -> $replies:ident { $(
+    ($since:expr) => {
+        $since
+    };
+}
+
+/// Defines an enum of requests.
+macro_rules! requests {
+    ($(#[$doc:meta])* $name:ident($it:ident) -> $replies:ident { $(
         $(#[$variant_doc:meta])*
-        $variant:ident($payload:ty) $(-> $reply:ident $(($content:ty))?)?, $since:expr, $retry:expr;
+        $variant:ident($payload:ty) $(-> $reply:ident $(($content:ty))?)?, $retry:expr $(, $since:expr)?;
     )* }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,7 +106,7 @@ macro_rules! requests {
             #[inline]
             pub fn since(&self) -> Since {
                 match self {
-                    $(Self::$variant($it) => Since::from($since),)*
+                    $(Self::$variant($it) => since!($($since)?),)*
                 }
             }
 
@@ -141,46 +145,6 @@ macro_rules! requests {
 
         $(payload!($name::$variant($payload) $(-> $reply $(($content))?)?);)*
     };
-    (@public $name:ident { $(
-        $(#[$variant_doc:meta])*
-        $variant:ident($payload:ty) $(-> $reply:ident $(($content:ty))?)?, $since:expr, $retry:expr;
-    )* }) => {
-        impl<T: Into<types::$name>> From<T> for $name {
-            fn from(public: T) -> Self {
-                match public.into() {
-                    $(types::$name::$variant(it) => Self::$variant(it.into()),)*
-                }
-            }
-        }
-    };
 }
 
-/// Defines an enum of replies: the variants of the public enum with the same name, then newer ones.
-macro_rules! replies {
-    (
-        $(#[$doc:meta])* $name:ident
-        public { $($public:ident $(($public_content:ty))?,)* }
-        newer { $($(#[$newer_doc:meta])* $newer:ident $(($newer_content:ty))?,)* }
-    ) => {
-        $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-        pub enum $name {
-            $($public $(($public_content))?,)*
-            $($(#[$newer_doc])* $newer $(($newer_content))?,)*
-        }
-
-        impl $name {
-            /// Returns the public form, or `None` if the reply is newer or contains a newer one.
-            pub fn into_public(self) -> Option<types::$name> {
-                match self {
-                    $(Self::$public $((second!($public_content, it)))? => {
-                        Some(types::$name::$public $((second!($public_content, it).try_into().ok()?))?)
-                    })*
-                    $(Self::$newer { .. } => None,)*
-                }
-            }
-        }
-    };
-}
-
-pub(super) use {payload, replies, requests, second};
+pub(super) use {payload, requests, second, since};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Feature, Outcome, Payload, Query, QueryReply, Request, Since,
+    Outcome, Payload, Query, QueryReply, Request, Since,
     generate::{payload, second},
     mismatch,
 };
@@ -46,7 +46,7 @@ pub enum HistoryReply {
     /// `None` while the job runs.
     JobOutcome(Option<Box<Result<Outcome, Error>>>),
     Scrub(Vec<ScrubStatus>),
-    /// Only a connection has this form. See [`for_protocol`](Self::for_protocol).
+    /// Only a connection has this form. See [`DataResponse::for_wire`](super::DataResponse::for_wire).
     Detailed(Box<Detailed>),
 }
 
@@ -59,29 +59,12 @@ pub enum Detailed {
 }
 
 impl HistoryReply {
-    /// Returns the reply as a client with this protocol version gets it.
-    #[must_use]
-    pub fn for_protocol(mut self, protocol: u32) -> Self {
-        if let Self::Plan(effects) | Self::UndoPreview(UndoPreview { effects, .. }) = &mut self {
-            downgrade_effects(effects, protocol);
-        } else if let Self::JobOutcome(Some(outcome)) = &mut self
-            && let Ok(Outcome::Undone(effects)) = &mut **outcome
-        {
-            downgrade_effects(effects, protocol);
-        }
-
-        match Feature::HistoryDetails.in_protocol(protocol) {
-            true => self.split_details(),
-            false => self,
-        }
-    }
-
     /// Takes the newer fields out of a reply that has any.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "other replies have no newer fields"
     )]
-    fn split_details(self) -> Self {
+    pub(super) fn split_details(self) -> Self {
         let detailed = match self {
             Self::Changes(mut page) if page.changes.iter().any(|change| change.moved.is_some()) => {
                 let moves = page.changes.iter_mut().map(|change| change.moved.take());
@@ -127,33 +110,20 @@ impl HistoryReply {
     }
 }
 
-/// Replaces the effects that a client with this protocol version cannot decode.
-pub(super) fn downgrade_effects(reply: &mut UndoReply, protocol: u32) {
-    if Feature::Moves.in_protocol(protocol) {
-        return;
-    }
-    for (_, effect) in &mut reply.keys {
-        if *effect == UndoEffect::SkipMoved {
-            *effect = UndoEffect::SkipNotKept;
-        }
-    }
-}
-
 impl HistoryQuery {
     /// Returns the first protocol version and the first feature level that have this query.
     pub fn since(&self) -> Since {
         match self {
-            // It reads no new records, so it works during an upgrade.
-            Self::At(Moment::Ago(_), query) => query.since().and(Since {
-                protocol: Feature::SafeUndo.protocol(),
-                level: Feature::Histories.level(),
-            }),
-            Self::At(_, query) => query.since().and(Feature::Histories),
-            Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => Feature::Histories.into(),
-            Self::PreviewUndo(revert) => revert.feature().into(),
-            Self::PreviewDelete(_) | Self::Diff(_) => Feature::SafeUndo.into(),
-            Self::FindJob(_) | Self::JobOutcome(_) => Feature::Jobs.into(),
-            Self::Scrub(_) => Feature::Erasure.into(),
+            Self::At(_, query) => query.since(),
+            Self::Changes(_)
+            | Self::PlanUndo(_)
+            | Self::Describe(_)
+            | Self::PreviewUndo(_)
+            | Self::PreviewDelete(_)
+            | Self::Diff(_)
+            | Self::FindJob(_)
+            | Self::JobOutcome(_)
+            | Self::Scrub(_) => Since::BASE,
         }
     }
 }
@@ -211,7 +181,7 @@ pub struct Undo {
     pub revision: Option<Revision>,
 }
 
-/// An [`Undo`] with the options that were added later.
+/// An [`Undo`] with further options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revert {
     pub namespace: String,
@@ -274,14 +244,7 @@ impl From<Undo> for Revert {
 }
 
 impl Revert {
-    pub fn feature(&self) -> Feature {
-        match self.changes.newer() {
-            Some(_) => Feature::KeptParts,
-            None => Feature::SafeUndo,
-        }
-    }
-
-    /// Returns the same request in the form that earlier releases know, if it has one.
+    /// Returns the same request as a plain [`Undo`], unless it uses further options.
     pub fn to_undo(&self) -> Option<Undo> {
         let revision = match self.changes {
             Reverted::Latest => None,

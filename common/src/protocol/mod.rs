@@ -1,19 +1,13 @@
-//! The client protocol as this release speaks it. Only `raftnoded` and `raftctl` may use this module: it
-//! changes with each release.
+//! The client protocol. Only `raftnoded` and `raftctl` may use this module: it changes with each release.
 //!
-//! The public enums and services are exhaustive, so a new variant or method would break programs. This
-//! module repeats them in the same order, and appends to them. postcard knows variants by their position,
-//! so each message of an earlier version is a message of this one, with the same bytes. The client, the
-//! daemon and the log therefore have one set of types for all versions. Programs get new operations as
-//! methods of [`Client`](crate::Client).
+//! The client, the daemon and the log share one set of types. The [`table`] has all commands, steps and queries, and
+//! [`Data`] and [`Control`] have all requests. postcard knows a variant by its position, so a release only appends.
 //!
 //! # Versions
 //!
-//! A connection uses the lower version of both sides. A client sends only what that version has, and a
-//! member replaces newer errors by older ones. raftnode 0.1 refuses any version but its own, so the client
-//! then connects again.
-//!
-//! [`Feature`] lists what each version brings, and the [`table`] has all commands, steps and queries.
+//! A connection uses the lower version of both sides, and at least
+//! [`PROTOCOL_VERSION`](crate::transport::PROTOCOL_VERSION). Each request knows [since](Since) when it exists. The
+//! client refuses to send it to a member with a lower version, and the leader refuses it at a lower feature level.
 
 // A wildcard would decide for a variant that is added later.
 #![cfg_attr(
@@ -51,6 +45,7 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
+pub use crate::types::{Run, RunReply};
 pub use backup::*;
 pub use bits::*;
 pub use browse::*;
@@ -76,7 +71,7 @@ pub use typed::*;
 /// The version of the log entries at feature level 0. Each level adds 1.
 pub const FIRST_COMMAND_VERSION: u8 = 5;
 
-/// A [`LocalMember`](crate::client::LocalMember) that has all operations.
+/// A member in the same process as its [`Client`](crate::Client).
 pub trait EmbeddedMember: Send + Sync {
     /// Returns the address by which other members know this one.
     fn address(&self) -> &str;

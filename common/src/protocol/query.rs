@@ -1,4 +1,4 @@
-//! The payloads and replies of queries that the public types lack.
+//! The payloads and replies of queries for collections.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,21 +1,10 @@
-//! Runs, and the payloads of their newer steps.
+//! Runs, and the payloads that only their steps have.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Feature, Step, StepResult, TypedPut, mismatch};
-use crate::{
-    error::Error,
-    types::{self, Comparison, KeyName, Revision, Touch},
-};
-
-/// A [`types::Run`] that can have newer steps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Run {
-    pub compare: Vec<Comparison>,
-    pub steps: Vec<Step>,
-    pub all_or_none: bool,
-}
+use super::{Step, StepResult, TypedPut};
+use crate::types::{KeyName, Run, Touch};
 
 /// Gives a key another name, in any namespace. It keeps its contents and its expiry, and replaces the key with the new
 /// name. The step is rejected if the key is missing or has a lease.
@@ -93,14 +82,6 @@ impl Script {
             .into_iter()
             .find(|name| given.eq_ignore_ascii_case(name.as_bytes()))
     }
-
-    pub(super) fn feature(&self) -> Feature {
-        match self.procedure() {
-            Some("dbsize" | "keys") => Feature::ListingProcedures,
-            Some(_) => Feature::Procedures,
-            None => Feature::Scripts,
-        }
-    }
 }
 
 /// Tells all members where a scan continues. It is not stored.
@@ -109,7 +90,7 @@ pub struct Bookmark {
     pub cursor: u64,
     /// The cursor is valid only there, because its position would reveal the name of a key.
     pub namespace: String,
-    /// The [`List::page`](types::List::page) of the next page.
+    /// The [`List::page`](crate::types::List::page) of the next page.
     pub page: Bytes,
 }
 
@@ -163,13 +144,6 @@ pub enum TextChange {
     Clear,
 }
 
-/// A [`types::RunReply`] that can have newer results.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RunReply {
-    pub revision: Revision,
-    pub results: Option<Vec<StepResult>>,
-}
-
 impl StepResult {
     /// Returns the size of the values and elements.
     pub fn size(&self) -> u64 {
@@ -197,16 +171,6 @@ impl StepResult {
     }
 }
 
-impl From<types::Run> for Run {
-    fn from(run: types::Run) -> Self {
-        Self {
-            compare: run.compare,
-            steps: run.steps.into_iter().map(Step::from).collect(),
-            all_or_none: run.all_or_none,
-        }
-    }
-}
-
 impl Run {
     /// Returns whether the leader must rehearse the run.
     pub fn has_scripts(&self) -> bool {
@@ -222,22 +186,6 @@ impl Effects {
             let step;
             (step, rest) = postcard::take_from_bytes(rest).ok()?;
             Some(step)
-        })
-    }
-}
-
-/// It fails if a result is newer than the public types.
-impl TryFrom<RunReply> for types::RunReply {
-    type Error = Error;
-
-    fn try_from(reply: RunReply) -> Result<Self, Error> {
-        let results = reply.results.map(|results| {
-            let public = results.into_iter().map(StepResult::into_public);
-            public.collect::<Option<_>>().ok_or_else(mismatch)
-        });
-        Ok(Self {
-            revision: reply.revision,
-            results: results.transpose()?,
         })
     }
 }

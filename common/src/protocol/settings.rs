@@ -8,9 +8,8 @@ use super::{
     CacheInfo, Command, EvictionPolicy, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
     etcd,
 };
-use crate::{
-    error::{Error, ErrorCode},
-    types::{Change, CreateNamespace, HistoryInfo, NamespaceInfo, NamespaceSettings, SetNamespace},
+use crate::types::{
+    Change, CreateNamespace, HistoryInfo, NamespaceInfo, NamespaceSettings, SetNamespace,
 };
 
 /// Creates a namespace or changes its settings, atomically. Settings that it does not name stay as they are.
@@ -63,11 +62,10 @@ impl Configure {
         self.history_age == Change::Clear || (is_new_cache && !self.names_history())
     }
 
-    /// Returns the older commands of which it consists. `apply` runs them, so a change needs a new feature level.
+    /// Returns the commands of which it consists. `apply` runs them, so a change needs a new feature level.
     ///
-    /// Their order is safe even if they are sent one by one. Eviction is off while the limits change, unless the
-    /// namespace is and stays a cache. A history is on before a key is evicted, and is erased only if nothing else was
-    /// refused.
+    /// Their order matters. Eviction is off while the limits change, unless the namespace is and stays a cache. A
+    /// history is on before a key is evicted, and is erased only if nothing else was refused.
     pub fn parts(&self) -> Vec<Command> {
         let name = || self.name().to_owned();
         let history = |max_age| {
@@ -124,56 +122,6 @@ impl Configure {
                 Some(Command::CreateEtcdNamespace(etcd::CreateNamespace(create)))
             }
         }
-    }
-}
-
-impl Command {
-    /// Returns whether it turns a history off. A cluster without histories can skip it.
-    pub fn ends_history(&self) -> bool {
-        matches!(self, Self::SetHistory(set) if set.max_age == Change::Clear)
-    }
-
-    /// Returns whether it is the part for the limits, and keeps all of them.
-    pub(crate) fn keeps_limits(&self) -> bool {
-        let Self::SetNamespace(set) = self else {
-            return false;
-        };
-        let sizes = [set.max_keys, set.max_bytes, set.max_value_bytes];
-        sizes == [Change::Keep; 3] && set.default_ttl == Change::Keep
-    }
-}
-
-/// A namespace after a [`Configure`].
-#[derive(Debug)]
-pub struct Configured {
-    pub space: Description,
-    /// Whether `space` has all settings. After a failed read in an older cluster, it has only the limits and the
-    /// settings that the change names.
-    pub is_complete: bool,
-}
-
-/// Why a [`Configure`] has failed.
-#[derive(Debug)]
-pub struct ConfigureError {
-    pub cause: Error,
-    /// Whether an older cluster has changed the namespace with some of its [parts](Configure::parts).
-    pub is_partial: bool,
-}
-
-impl ConfigureError {
-    /// Returns whether the cluster refuses a setting, so that the same change would fail again.
-    pub fn is_refusal(&self) -> bool {
-        matches!(
-            self.cause.code(),
-            ErrorCode::Invalid | ErrorCode::UpgradeRequired
-        )
-    }
-}
-
-impl From<Error> for ConfigureError {
-    fn from(cause: Error) -> Self {
-        let is_partial = false;
-        Self { cause, is_partial }
     }
 }
 

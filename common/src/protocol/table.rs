@@ -1,291 +1,361 @@
 //! The table of all operations.
 //!
-//! Append new rows at the end of a block `newer`, because postcard knows a variant by its position. A row of a request
-//! has four columns:
+//! Append new rows at the end of a block, because postcard knows a variant by its position. A row of a request has up
+//! to four columns:
 //!
 //! ```text
-//! Variant(Payload) -> ReplyVariant(Content), feature, retry;
+//! Variant(Payload) -> ReplyVariant(Content), retry, since;
 //! ```
 //!
-//! - The reply makes the payload a [`Payload`], which [`Client::request`](crate::Client::request) can send. A row
-//!   names none if it has several replies, or shares its payload with an earlier row.
-//! - The [`Feature`](super::Feature) names the protocol version and the feature level.
-//! - The [`Retry`] says what a second attempt does.
+//! - The reply makes the payload a [`Payload`], which [`Client::write`](crate::Client::write) or
+//!   [`Client::read`](crate::Client::read) can send. A row names none if it has several replies, or shares its payload
+//!   with an earlier row.
+//! - The [`Retry`] says what a second attempt does. It is part of `apply`, so it never changes for a released request.
+//! - The [`Since`] names the protocol version and the feature level that the request needs. Most rows omit it, and so
+//!   have [`Since::BASE`].
 //!
-//! The last two are expressions, and may use the payload as `it`. Both are part of the log and of `apply`, so they
-//! never change for a released request.
+//! The last two are expressions, and may use the payload as `it`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
     AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog, Configure,
-    Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
-    Feature::*,
-    HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
-    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
+    Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault, HasLargeHashes,
+    ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads, OnCollection,
+    PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
+    Revert, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
     TypedPut, Undo, WholeList, WholePage, etcd,
-    generate::{
-        FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
-    },
+    generate::{FromPayload, Payload, Request, Retry, mismatch, payload, requests, second, since},
 };
-use crate::{
-    error::Error,
-    types::{self, *},
-};
+use crate::{error::Error, types::*};
 
 requests! {
-    /// A write.
-    Command(it) -> Outcome
-    public {
-        Put(Put)                         -> Put(PutReply),                Base, NeedsTag;
-        Delete(Delete)                   -> Deleted(DeleteReply),         Base, NeedsTag;
-        DeletePrefix(DeletePrefix)       -> Deleted(DeleteReply),         Base, NeedsTag;
-        Touch(Touch)                     -> Touched(TouchReply),          Base, NeedsTag;
-        Increment(Increment)             -> Incremented(IncrementReply),  Base, NeedsTag;
-        Edit(Edit)                       -> Edited(EditReply),            Base, NeedsTag;
-        Rename(Rename)                   -> Renamed(RenameReply),         Base, NeedsTag;
-        Txn(Txn)                         -> Txn(TxnReply),                Base, retry_of_txn(it);
-        Run(Run)                         -> Ran(RunReply),                since_steps(Base, &it.steps), retry_of_run(it);
-        CreateNamespace(CreateNamespace) -> Namespace(NamespaceInfo),     Base, NeedsTag;
-        SetNamespace(SetNamespace)       -> Namespace(NamespaceInfo),     Base, NeedsTag;
-        DeleteNamespace(DeleteNamespace) -> Deleted(DeleteReply),         Base, NeedsTag;
-        GrantLease(GrantLease)           -> Lease(LeaseInfo),             Base, NeedsTag;
-        KeepAliveLease(KeepAliveLease)   -> Lease(LeaseInfo),             Base, Idempotent;
-        RevokeLease(RevokeLease)         -> Deleted(DeleteReply),         Base, NeedsTag;
-        // An unused session expires.
-        OpenSession(OpenSession)         -> Session(SessionId),           Base, Idempotent;
-        ChangeSchedule(ChangeSchedule)   -> Schedule(Box<Schedule>),      Base, NeedsTag;
-        AddItems(AddItems)               -> ItemsAdded(AddItemsReply),    Base, NeedsTag;
-        LoadFilter(LoadFilter)           -> Put(PutReply),                Base, NeedsTag;
-        ChangeAccess(ChangeAccess)       -> Access(Revision),             Base, NeedsTag;
-    }
-    newer {
+    /// A write. It is applied completely or not at all.
+    Command(it) -> Outcome {
+        /// Stores a value.
+        Put(Put)                                   -> Put(PutReply),                NeedsTag;
+        /// Deletes keys.
+        Delete(Delete)                             -> Deleted(DeleteReply),         NeedsTag;
+        /// Deletes all keys with a prefix.
+        DeletePrefix(DeletePrefix)                 -> Deleted(DeleteReply),         NeedsTag;
+        /// Changes when a key expires.
+        Touch(Touch)                               -> Touched(TouchReply),          NeedsTag;
+        /// Adds to a number.
+        Increment(Increment)                       -> Incremented(IncrementReply),  NeedsTag;
+        /// Changes a part of a value.
+        Edit(Edit)                                 -> Edited(EditReply),            NeedsTag;
+        /// Renames a key.
+        Rename(Rename)                             -> Renamed(RenameReply),         NeedsTag;
+        /// Runs several operations, depending on comparisons.
+        Txn(Txn)                                   -> Txn(TxnReply),                retry_of_txn(it);
+        /// Runs several commands and reads in order, each with its own result.
+        Run(Run)                                   -> Ran(RunReply),                retry_of_run(it), since_steps(&it.steps);
+        /// Creates a namespace.
+        CreateNamespace(CreateNamespace)           -> Namespace(NamespaceInfo),     NeedsTag;
+        /// Changes the settings of a namespace.
+        SetNamespace(SetNamespace)                 -> Namespace(NamespaceInfo),     NeedsTag;
+        /// Deletes a namespace and all its keys.
+        DeleteNamespace(DeleteNamespace)           -> Deleted(DeleteReply),         NeedsTag;
+        /// Grants a lease.
+        GrantLease(GrantLease)                     -> Lease(LeaseInfo),             NeedsTag;
+        /// Extends a lease to its full TTL.
+        KeepAliveLease(KeepAliveLease)             -> Lease(LeaseInfo),             Idempotent;
+        /// Ends a lease and deletes its keys.
+        RevokeLease(RevokeLease)                   -> Deleted(DeleteReply),         NeedsTag;
+        /// Opens a session. An unused one expires, so a retry does no harm.
+        OpenSession(OpenSession)                   -> Session(SessionId),           Idempotent;
+        /// Changes a schedule of backups.
+        ChangeSchedule(ChangeSchedule)             -> Schedule(Box<Schedule>),      NeedsTag;
+        /// Adds items to a Bloom filter, or creates one.
+        AddItems(AddItems)                         -> ItemsAdded(AddItemsReply),    NeedsTag;
+        /// Stores a part of an exported Bloom filter.
+        LoadFilter(LoadFilter)                     -> Put(PutReply),                NeedsTag;
+        /// Changes users, roles and tokens.
+        ChangeAccess(ChangeAccess)                 -> Access(Revision),             NeedsTag;
         /// Raises the feature level of the cluster. A lower level changes nothing.
-        RaiseLevel(FeatureLevel)         -> Level(FeatureLevel),          since_level(*it), Idempotent;
-        Undo(Undo)                       -> Undone(Box<UndoReply>),       Histories, NeedsTag;
-        SetHistory(SetHistory)           -> History(Option<HistoryInfo>), Histories, NeedsTag;
-        PurgeHistory(PurgeHistory)       -> Purged(Revision),             Histories, NeedsTag;
-        SetLargeHashes(SetLargeHashes)   -> Done,                         Collections, NeedsTag;
-        Revert(Revert)                   -> Undone(Box<UndoReply>),       it.feature(), NeedsTag;
-        Scrub(Scrub)                     -> Purged(Revision),             Erasure, Idempotent;
-        PutTyped(TypedPut)               -> Put(PutReply),                ValueTypes, NeedsTag;
-        CreateEtcdNamespace(etcd::CreateNamespace) -> Namespace(NamespaceInfo), Etcd, NeedsTag;
-        CreateEtcdToken(etcd::CreateToken)         -> Access(Revision),         Etcd, NeedsTag;
+        RaiseLevel(FeatureLevel)                   -> Level(FeatureLevel),          Idempotent, since_level(*it);
+        /// Reverts a revision.
+        Undo(Undo)                                 -> Undone(Box<UndoReply>),       NeedsTag;
+        /// Changes the limits of a history.
+        SetHistory(SetHistory)                     -> History(Option<HistoryInfo>), NeedsTag;
+        /// Erases past values.
+        PurgeHistory(PurgeHistory)                 -> Purged(Revision),             NeedsTag;
+        /// Decides whether large hashes become collections.
+        SetLargeHashes(SetLargeHashes)             -> Done,                         NeedsTag;
+        /// Reverts changes, with more options than `Undo`.
+        Revert(Revert)                             -> Undone(Box<UndoReply>),       NeedsTag;
+        /// Removes erased values from the files of all members.
+        Scrub(Scrub)                               -> Purged(Revision),             Idempotent;
+        /// Stores a value with its type.
+        PutTyped(TypedPut)                         -> Put(PutReply),                NeedsTag;
+        /// Creates a namespace for the clients of etcd.
+        CreateEtcdNamespace(etcd::CreateNamespace) -> Namespace(NamespaceInfo),     NeedsTag;
+        /// Creates a token for the clients of etcd.
+        CreateEtcdToken(etcd::CreateToken)         -> Access(Revision),             NeedsTag;
         /// Returns `Etcd`, or `Deleted` for a delete by prefix.
-        Etcd(etcd::Write),                                                      Etcd, retry_of_etcd(it);
-        SetEviction(SetEviction)           -> Done,                       Caches, NeedsTag;
-        SetNotifications(SetNotifications) -> Done,                       Notifications, NeedsTag;
-        Configure(Box<Configure>)          -> Configured(Box<Description>), AtomicSettings, NeedsTag;
-        SetEvictionPolicy(SetEvictionPolicy) -> Done,                     LruCaches, NeedsTag;
-        NoteReads(Box<NoteReads>)          -> Done,                       LruCaches, NeedsTag;
-        ChangeKeptLog(Box<ChangeKeptLog>)  -> Schedule(Box<Schedule>),    KeptLogs, NeedsTag;
-        SetInventory(Box<SetInventory>)    -> Done,                       Inventories, NeedsTag;
+        Etcd(etcd::Write),                                                          retry_of_etcd(it);
+        /// Decides whether a namespace is a cache.
+        SetEviction(SetEviction)                   -> Done,                         NeedsTag;
+        /// Chooses the keyspace notifications of a namespace.
+        SetNotifications(SetNotifications)         -> Done,                         NeedsTag;
+        /// Creates a namespace or changes any of its settings.
+        Configure(Box<Configure>)                  -> Configured(Box<Description>), NeedsTag;
+        /// Makes a namespace a cache with a policy.
+        SetEvictionPolicy(SetEvictionPolicy)       -> Done,                         NeedsTag;
+        /// Reports the reads that a member has served from a cache.
+        NoteReads(Box<NoteReads>)                  -> Done,                         NeedsTag;
+        /// Changes a schedule of backups that keeps the log.
+        ChangeKeptLog(Box<ChangeKeptLog>)          -> Schedule(Box<Schedule>),      NeedsTag;
+        /// Notes what a schedule has put into its storage.
+        SetInventory(Box<SetInventory>)            -> Done,                         NeedsTag;
     }
 }
 
-replies! {
-    /// The result of a [`Command`].
-    Outcome
-    public {
-        Put(PutReply),
-        Deleted(DeleteReply),
-        Touched(TouchReply),
-        Incremented(IncrementReply),
-        Edited(EditReply),
-        Renamed(RenameReply),
-        Txn(TxnReply),
-        Ran(RunReply),
-        Namespace(NamespaceInfo),
-        Lease(LeaseInfo),
-        Session(SessionId),
-        Schedule(Box<Schedule>),
-        Access(Revision),
-        Done,
-        ItemsAdded(AddItemsReply),
-    }
-    newer {
-        /// The feature level of the cluster after the command.
-        Level(FeatureLevel),
-        /// The command changed nothing, for a reason that [`Rejection`] lacks. The member sends it as an error.
-        Refused(Box<Error>),
-        Undone(Box<UndoReply>),
-        History(Option<HistoryInfo>),
-        Purged(Revision),
-        /// The effects of scripts reached the log at another index than the leader expected, and changed nothing. The
-        /// leader runs the scripts again, so clients never see this.
-        Misplaced,
-        /// The command runs in pieces, under this revision. The leader waits for its real outcome, so clients never
-        /// see this.
-        Started(Revision),
-        Etcd(etcd::Reply),
-        Configured(Box<Description>),
-    }
+/// The result of a [`Command`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// A value was stored.
+    Put(PutReply),
+    /// Keys were deleted.
+    Deleted(DeleteReply),
+    /// The expiry of a key was changed.
+    Touched(TouchReply),
+    /// A number was changed.
+    Incremented(IncrementReply),
+    /// A part of a value was changed.
+    Edited(EditReply),
+    /// A key was renamed.
+    Renamed(RenameReply),
+    /// A transaction ran.
+    Txn(TxnReply),
+    /// Several steps ran.
+    Ran(RunReply),
+    /// A namespace was created or changed.
+    Namespace(NamespaceInfo),
+    /// A lease was granted or kept alive.
+    Lease(LeaseInfo),
+    /// A session was opened.
+    Session(SessionId),
+    /// A schedule of backups was changed.
+    Schedule(Box<Schedule>),
+    /// Users, roles or tokens were changed.
+    Access(Revision),
+    /// The cluster finished upkeep.
+    Done,
+    /// Items were added to a Bloom filter.
+    ItemsAdded(AddItemsReply),
+    /// The feature level of the cluster after the command.
+    Level(FeatureLevel),
+    /// The command changed nothing, for a reason that [`Rejection`] lacks. The member sends it as an error.
+    Refused(Box<Error>),
+    Undone(Box<UndoReply>),
+    History(Option<HistoryInfo>),
+    Purged(Revision),
+    /// The effects of scripts reached the log at another index than the leader expected, and changed nothing. The
+    /// leader runs the scripts again, so clients never see this.
+    Misplaced,
+    /// The command runs in pieces, under this revision. The leader waits for its real outcome, so clients never
+    /// see this.
+    Started(Revision),
+    Etcd(etcd::Reply),
+    Configured(Box<Description>),
 }
 
 requests! {
     /// A step of a [`Run`].
-    Step(it) -> StepResult
-    public {
-        Get(Get)                            -> Entry(Option<Entry>),        Base, OnlyReads;
-        Put(Put)                            -> Put(PutReply),               Base, NeedsTag;
-        Delete(Delete)                      -> Deleted(DeleteReply),        Base, NeedsTag;
-        Touch(Touch)                        -> Touched(TouchReply),         Base, NeedsTag;
-        Increment(Increment)                -> Incremented(IncrementReply), Base, NeedsTag;
-        Edit(Edit)                          -> Edited(EditReply),           Base, NeedsTag;
-        Rename(Rename)                      -> Renamed(RenameReply),        Base, NeedsTag;
-        AddItems(AddItems)                  -> ItemsAdded(AddItemsReply),   Base, NeedsTag;
-    }
-    newer {
+    Step(it) -> StepResult {
+        /// Reads a key. In a missing namespace, no key exists.
+        Get(Get)                            -> Entry(Option<Entry>),        OnlyReads;
+        /// See [`Command::Put`].
+        Put(Put)                            -> Put(PutReply),               NeedsTag;
+        /// See [`Command::Delete`].
+        Delete(Delete)                      -> Deleted(DeleteReply),        NeedsTag;
+        /// See [`Command::Touch`].
+        Touch(Touch)                        -> Touched(TouchReply),         NeedsTag;
+        /// See [`Command::Increment`].
+        Increment(Increment)                -> Incremented(IncrementReply), NeedsTag;
+        /// See [`Command::Edit`].
+        Edit(Edit)                          -> Edited(EditReply),           NeedsTag;
+        /// See [`Command::Rename`].
+        Rename(Rename)                      -> Renamed(RenameReply),        NeedsTag;
+        /// See [`Command::AddItems`].
+        AddItems(AddItems)                  -> ItemsAdded(AddItemsReply),   NeedsTag;
         /// Reads a collection, and returns `Found`. For a hash, a key with a value returns its `Entry`.
-        Lookup(Box<OnCollection<Lookup>>),                                  it.since(Lookup::feature), OnlyReads;
-        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             it.since(Mutation::feature), NeedsTag;
-        AddFloat(Box<AddFloat>)             -> Float(Bytes),                Floats, NeedsTag;
+        Lookup(Box<OnCollection<Lookup>>),                                  OnlyReads;
+        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             NeedsTag;
+        AddFloat(Box<AddFloat>)             -> Float(Bytes),                NeedsTag;
         /// Like `Touch`, but a key without a value is rejected.
-        TouchValue(Touch),                                                  Collections, NeedsTag;
-        Publish(Message)                    -> Published,                   Messages, NeedsTag;
+        TouchValue(Touch),                                                  NeedsTag;
+        Publish(Message)                    -> Published,                   NeedsTag;
         /// The leader replaces it by its [`Effects`], so it is never in the log.
-        Script(Script)                      -> Scripted(Bytes),             it.feature(), NeedsTag;
+        Script(Script)                      -> Scripted(Bytes),             NeedsTag;
         /// Only the leader creates it.
-        Effects(Effects)                    -> Scripted(Bytes),             Scripts, NeedsTag;
-        Requeue(Requeue)                    -> Requeued,                    NetEffects, NeedsTag;
+        Effects(Effects)                    -> Scripted(Bytes),             NeedsTag;
+        Requeue(Requeue)                    -> Requeued,                    NeedsTag;
         /// It has the result of its write.
-        Dated(Box<Dated>),                                                  Dates, NeedsTag;
+        Dated(Box<Dated>),                                                  NeedsTag;
         /// Returns the `Date` of a key.
-        GetDate(Get),                                                       Dates, OnlyReads;
-        PutTyped(TypedPut)                  -> Put(PutReply),               ValueTypes, NeedsTag;
+        GetDate(Get),                                                       OnlyReads;
+        PutTyped(TypedPut)                  -> Put(PutReply),               NeedsTag;
         /// Returns the `Type` of a key.
-        GetType(Get),                                                       ValueTypes, OnlyReads;
-        Bookmark(Bookmark)                  -> Published,                   Bookmarks, Idempotent;
+        GetType(Get),                                                       OnlyReads;
+        Bookmark(Bookmark)                  -> Published,                   Idempotent;
         /// Removes some of the elements that a mutation would remove, if it [can](Mutation::can_shrink). It returns
         /// `Mutated` with `Shrunk`.
-        Shrink(Box<OnCollection<Mutation>>),                                Shrinking, NeedsTag;
-        Move(Box<MoveKey>)                  -> Put(PutReply),               Moves, NeedsTag;
+        Shrink(Box<OnCollection<Mutation>>),                                NeedsTag;
+        Move(Box<MoveKey>)                  -> Put(PutReply),               NeedsTag;
         /// It has the results of a `Lookup`. Only a log entry takes it.
-        Reread(Box<Reread>),                                                Rereads, NeedsTag;
+        Reread(Box<Reread>),                                                NeedsTag;
     }
 }
 
-replies! {
-    /// The result of a [`Step`].
-    StepResult
-    public {
-        Entry(Option<Entry>),
-        Put(PutReply),
-        Deleted(DeleteReply),
-        Touched(TouchReply),
-        Incremented(IncrementReply),
-        Edited(EditReply),
-        Renamed(RenameReply),
-        Rejected(Rejection),
-        Forgotten,
-        ItemsAdded(AddItemsReply),
-    }
-    newer {
-        Found(Answer),
-        Mutated(Answer),
-        /// The sum as text.
-        Float(Bytes),
-        Published,
-        /// See [`Effects::reply`].
-        Scripted(Bytes),
-        /// The step changed nothing.
-        Failed(Fault),
-        Requeued,
-        /// The date of a key, if a [`Dated`] write has set its expiry.
-        Date(Option<u64>),
-        /// The type of a value, if the key exists and has one.
-        Type(Option<ValueType>),
-    }
+/// The result of a [`Step`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepResult {
+    /// The entry that was read, if it exists.
+    Entry(Option<Entry>),
+    /// A value was stored.
+    Put(PutReply),
+    /// Keys were deleted.
+    Deleted(DeleteReply),
+    /// The expiry of a key was changed.
+    Touched(TouchReply),
+    /// A number was changed.
+    Incremented(IncrementReply),
+    /// A part of a value was changed.
+    Edited(EditReply),
+    /// A key was renamed.
+    Renamed(RenameReply),
+    /// The step changed nothing.
+    Rejected(Rejection),
+    /// The step read a key in an earlier attempt, and the value was too large to be kept.
+    Forgotten,
+    /// Items were added to a Bloom filter.
+    ItemsAdded(AddItemsReply),
+    Found(Answer),
+    Mutated(Answer),
+    /// The sum as text.
+    Float(Bytes),
+    Published,
+    /// See [`Effects::reply`].
+    Scripted(Bytes),
+    /// The step changed nothing.
+    Failed(Fault),
+    Requeued,
+    /// The date of a key, if a [`Dated`] write has set its expiry.
+    Date(Option<u64>),
+    /// The type of a value, if the key exists and has one.
+    Type(Option<ValueType>),
 }
 
 requests! {
     /// A read.
-    Query(it) -> QueryReply
-    public {
-        Get(Get)                             -> Entry(GetReply),                Base, OnlyReads;
-        GetMany(GetMany)                     -> Found(GetManyReply),            Base, OnlyReads;
-        List(List)                           -> Entries(ListReply),             Base, OnlyReads;
-        Count(Count)                         -> Count(CountReply),              Base, OnlyReads;
-        DescribeNamespace(DescribeNamespace) -> Namespace(NamespaceInfo),       Base, OnlyReads;
-        ListNamespaces(ListNamespaces)       -> Namespaces(Vec<NamespaceInfo>), Base, OnlyReads;
-        ListLeases(ListLeases)               -> Leases(ListLeasesReply),        Base, OnlyReads;
-        DescribeLease(DescribeLease)         -> Lease(DescribeLeaseReply),      Base, OnlyReads;
-        GetRevision(GetRevision)             -> Revision(Revision),             Base, OnlyReads;
-        OpenView(OpenView)                   -> View(OpenViewReply),            Base, OnlyReads;
-        CloseView(CloseView)                 -> Closed(()),                     Base, OnlyReads;
-        ListSchedules(ListSchedules)         -> Schedules(Vec<ScheduleInfo>),   Base, OnlyReads;
-        ReadBlocks(ReadBlocks)               -> Blocks(Vec<BloomBlock>),        Base, OnlyReads;
-        ListAccess(ListAccess)               -> Access(AccessList),             Base, OnlyReads;
-        WhoAmI(WhoAmI)                       -> Sender(Sender),                 Base, OnlyReads;
-    }
-    newer {
-        Steps(ReadSteps)                     -> Steps(StepsReply),              since_steps(Collections, &it.0), OnlyReads;
-        Elements(ReadElements)               -> Elements(Box<ElementPage>),     Collections, OnlyReads;
-        LargeHashes(HasLargeHashes)          -> LargeHashes(bool),              Collections, OnlyReads;
-        Browse(Browse)                       -> Browsed(BrowsePage),            Folders, OnlyReads;
-        ListTyped(TypedList)                 -> Typed(TypedPage),               ValueTypes, OnlyReads;
-        EtcdTenants(etcd::ListTenants)       -> EtcdTenants(etcd::Tenants),     Etcd, OnlyReads;
-        Groups(ReadGroups)                   -> Elements(Box<ElementPage>),     ConsumerGroups, OnlyReads;
-        Caches(ListCaches)                   -> Caches(Vec<Cache>),             Caches, OnlyReads;
-        Settings(DescribeSettings)           -> Settings(Box<Description>),     AtomicSettings, OnlyReads;
-        PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), AtomicSettings, OnlyReads;
-        DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),         LruCaches, OnlyReads;
-        KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),         KeptLogs, OnlyReads;
-        ListWhole(WholeList)                 -> Whole(WholePage),               WholeLists, OnlyReads;
-    }
-}
-
-replies! {
-    /// The reply to a [`Query`].
-    QueryReply
-    public {
-        Entry(GetReply),
-        Found(GetManyReply),
-        Entries(ListReply),
-        Count(CountReply),
-        Namespace(NamespaceInfo),
-        Namespaces(Vec<NamespaceInfo>),
-        Leases(ListLeasesReply),
-        Lease(DescribeLeaseReply),
-        Revision(Revision),
-        View(OpenViewReply),
-        Closed(()),
-        Schedules(Vec<ScheduleInfo>),
-        Blocks(Vec<BloomBlock>),
-        Access(AccessList),
-        Sender(Sender),
-    }
-    newer {
-        Steps(StepsReply),
-        Elements(Box<ElementPage>),
-        LargeHashes(bool),
-        Browsed(BrowsePage),
-        Typed(TypedPage),
-        EtcdTenants(etcd::Tenants),
-        Caches(Vec<Cache>),
-        Settings(Box<Description>),
-        SettingsPreview(Box<SettingsPreview>),
-        CacheInfos(CacheInfos),
-        KeptLogs(Vec<KeptLog>),
-        Whole(WholePage),
+    Query(it) -> QueryReply {
+        /// Reads one key.
+        Get(Get)                             -> Entry(GetReply),                       OnlyReads;
+        /// Reads several keys from one state.
+        GetMany(GetMany)                     -> Found(GetManyReply),                   OnlyReads;
+        /// Lists keys in order, a page at a time.
+        List(List)                           -> Entries(ListReply),                    OnlyReads;
+        /// Counts keys.
+        Count(Count)                         -> Count(CountReply),                     OnlyReads;
+        /// Describes a namespace.
+        DescribeNamespace(DescribeNamespace) -> Namespace(NamespaceInfo),              OnlyReads;
+        /// Lists all namespaces, ordered by name. The reply has at most 32 MiB, which is enough for
+        /// about 300,000 namespaces.
+        ListNamespaces(ListNamespaces)       -> Namespaces(Vec<NamespaceInfo>),        OnlyReads;
+        /// Lists leases, ordered by id, a page at a time.
+        ListLeases(ListLeases)               -> Leases(ListLeasesReply),               OnlyReads;
+        /// Describes a lease and its keys.
+        DescribeLease(DescribeLease)         -> Lease(DescribeLeaseReply),             OnlyReads;
+        /// Returns the current revision.
+        GetRevision(GetRevision)             -> Revision(Revision),                    OnlyReads;
+        /// Pins the current state, so that all pages of a listing show one revision. The leader keeps
+        /// the view while it leads, until it is unused for [`VIEW_IDLE`].
+        OpenView(OpenView)                   -> View(OpenViewReply),                   OnlyReads;
+        /// Closes a view.
+        CloseView(CloseView)                 -> Closed(()),                            OnlyReads;
+        /// Lists the schedules of backups.
+        ListSchedules(ListSchedules)         -> Schedules(Vec<ScheduleInfo>),          OnlyReads;
+        /// Reads the bits of a Bloom filter, to export it.
+        ReadBlocks(ReadBlocks)               -> Blocks(Vec<BloomBlock>),               OnlyReads;
+        /// Lists all users, roles and tokens. The reply has at most 32 MiB.
+        ListAccess(ListAccess)               -> Access(AccessList),                    OnlyReads;
+        /// Returns the sender of the request.
+        WhoAmI(WhoAmI)                       -> Sender(Sender),                        OnlyReads;
+        Steps(ReadSteps)                     -> Steps(StepsReply),                     OnlyReads, since_steps(&it.0);
+        Elements(ReadElements)               -> Elements(Box<ElementPage>),            OnlyReads;
+        LargeHashes(HasLargeHashes)          -> LargeHashes(bool),                     OnlyReads;
+        Browse(Browse)                       -> Browsed(BrowsePage),                   OnlyReads;
+        ListTyped(TypedList)                 -> Typed(TypedPage),                      OnlyReads;
+        EtcdTenants(etcd::ListTenants)       -> EtcdTenants(etcd::Tenants),            OnlyReads;
+        Groups(ReadGroups)                   -> Elements(Box<ElementPage>),            OnlyReads;
+        Caches(ListCaches)                   -> Caches(Vec<Cache>),                    OnlyReads;
+        Settings(DescribeSettings)           -> Settings(Box<Description>),            OnlyReads;
+        PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), OnlyReads;
+        DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),                OnlyReads;
+        KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),                OnlyReads;
+        ListWhole(WholeList)                 -> Whole(WholePage),                      OnlyReads;
     }
 }
 
-/// Steps need the features of their request, and their own.
-fn since_steps(request: impl Into<Since>, steps: &[Step]) -> Since {
-    let steps = steps.iter().map(Step::since);
-    steps.fold(request.into(), Since::and)
+/// The reply to a [`Query`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueryReply {
+    Entry(GetReply),
+    Found(GetManyReply),
+    Entries(ListReply),
+    Count(CountReply),
+    Namespace(NamespaceInfo),
+    Namespaces(Vec<NamespaceInfo>),
+    Leases(ListLeasesReply),
+    Lease(DescribeLeaseReply),
+    Revision(Revision),
+    View(OpenViewReply),
+    Closed(()),
+    Schedules(Vec<ScheduleInfo>),
+    Blocks(Vec<BloomBlock>),
+    Access(AccessList),
+    Sender(Sender),
+    Steps(StepsReply),
+    Elements(Box<ElementPage>),
+    LargeHashes(bool),
+    Browsed(BrowsePage),
+    Typed(TypedPage),
+    EtcdTenants(etcd::Tenants),
+    Caches(Vec<Cache>),
+    Settings(Box<Description>),
+    SettingsPreview(Box<SettingsPreview>),
+    CacheInfos(CacheInfos),
+    KeptLogs(Vec<KeptLog>),
+    Whole(WholePage),
+}
+
+impl<P: Payload<Self>> From<P> for Command {
+    fn from(payload: P) -> Self {
+        payload.into_request()
+    }
+}
+
+impl<P: Payload<Self>> From<P> for Query {
+    fn from(payload: P) -> Self {
+        payload.into_request()
+    }
+}
+
+/// Returns the first version and level that have all of the steps.
+fn since_steps(steps: &[Step]) -> Since {
+    steps.iter().map(Step::since).fold(Since::BASE, Since::and)
 }
 
 /// The entry that raises the level needs the new level, so that a member without it cannot apply the entry.
 fn since_level(level: FeatureLevel) -> Since {
     Since {
-        protocol: Levels.protocol(),
-        level: level.max(Levels.level()),
+        level: level.max(Since::BASE.level),
+        ..Since::BASE
     }
 }
 

@@ -14,7 +14,7 @@ pub struct TypedPut {
     pub value_type: Option<ValueType>,
 }
 
-/// Without a type, it is a plain put, which every release knows.
+/// Without a type, it is a plain put.
 impl From<TypedPut> for Step {
     fn from(typed: TypedPut) -> Self {
         match typed.value_type {

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
-use super::{Hello, HelloReply, MAX_TIMEOUT, PROTOCOL_VERSION};
+use super::{Hello, HelloReply, LATEST_PROTOCOL, MAX_TIMEOUT};
 
 /// The size of the length that starts each frame.
 const LENGTH_BYTES: usize = size_of::<u32>();
@@ -169,8 +169,8 @@ impl Wire for Hello {
 
     fn read(bytes: &[u8]) -> io::Result<Self> {
         match postcard::take_from_bytes::<Self>(bytes) {
-            // Ignore the bytes after the known fields, but only if the client is newer than the base protocol.
-            Ok((hello, _)) if hello.protocol > PROTOCOL_VERSION => Ok(hello),
+            // Ignore the bytes after the known fields, but only if the client is newer than this release.
+            Ok((hello, _)) if hello.protocol > LATEST_PROTOCOL => Ok(hello),
             _ => read_postcard(bytes),
         }
     }

@@ -52,8 +52,8 @@ pub use socket::{
     BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
 };
 
-/// The version of the protocol that [`crate::api`] defines. Every release serves it.
-pub const PROTOCOL_VERSION: u32 = 8;
+/// The lowest version that [`Client`](crate::Client) and the members of this release speak: that of raftnode 0.6.
+pub const PROTOCOL_VERSION: u32 = 13;
 
 /// The highest version that [`Client`](crate::Client) and the members of this release speak.
 pub const LATEST_PROTOCOL: u32 = 13;
@@ -81,9 +81,9 @@ const UNACKNOWLEDGED: Duration = Duration::from_secs(10);
 /// The service that a connection uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Service {
-    /// [`crate::api::Data`]
+    /// Keys, values, namespaces and leases.
     Data,
-    /// [`crate::api::Control`]
+    /// The member itself and the cluster.
     Control,
 }
 
@@ -132,11 +132,11 @@ impl Hello {
     /// "RNC1".
     pub const MAGIC: u32 = 0x524e_4331;
 
-    /// Creates a greeting with [`PROTOCOL_VERSION`].
+    /// Creates a greeting with [`LATEST_PROTOCOL`].
     pub fn new(service: Service, follow_leader: bool) -> Self {
         Self {
             magic: Self::MAGIC,
-            protocol: PROTOCOL_VERSION,
+            protocol: LATEST_PROTOCOL,
             service,
             follow_leader,
             program: format!("raftnode {}", env!("CARGO_PKG_VERSION")),

@@ -4,7 +4,7 @@ use tarpc::{ClientMessage, Request, Response};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::{codec::WireRequest, *};
-use crate::api::{DataRequest, DataResponse};
+use crate::protocol::{DataRequest, DataResponse};
 use crate::types::{Command, Put};
 
 type ServerEnd = MessageCodec<ClientMessage<DataRequest>, Response<DataResponse>>;
@@ -151,7 +151,7 @@ fn garbage_is_an_error_and_does_not_affect_the_next_frame() {
 #[test]
 fn a_longer_greeting_of_a_later_version_can_be_read() {
     let hello = Hello {
-        protocol: PROTOCOL_VERSION + 1,
+        protocol: LATEST_PROTOCOL + 1,
         ..Hello::new(Service::Control, true)
     };
     let mut bytes = BytesMut::new();

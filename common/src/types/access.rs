@@ -14,9 +14,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Command, Outcome, Query, QueryReply, ReadQuery, Revision, WriteCommand, command::payloads,
-};
+use super::Revision;
 use crate::token::{TokenHash, TokenId};
 
 /// The maximum length of the name of a user or role, and of the label of a token.
@@ -293,11 +291,7 @@ impl From<CreateToken> for ChangeAccess {
     }
 }
 
-payloads!(WriteCommand: Command -> Outcome {
-    ChangeAccess => Access(Revision),
-});
-
-/// See [`Query::ListAccess`].
+/// See [`Query::ListAccess`](super::Query::ListAccess).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListAccess;
 
@@ -336,7 +330,7 @@ pub struct TokenInfo {
     pub remaining: Option<Duration>,
 }
 
-/// See [`Query::WhoAmI`].
+/// See [`Query::WhoAmI`](super::Query::WhoAmI).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WhoAmI;
 
@@ -378,11 +372,6 @@ impl Sender {
         self.grants.contains(&Grant::Backup) || self.grants.contains(&Grant::Admin)
     }
 }
-
-payloads!(ReadQuery: Query -> QueryReply {
-    ListAccess => Access(AccessList),
-    WhoAmI => Sender(Sender),
-});
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,7 @@ const GROUPING: u8 = 4;
 /// The greatest latency is 2^26 µs, or 67 s. Longer ones count as this.
 const MAX_POWER: u8 = 26;
 
-/// See [`Control::activity`](crate::api::Control::activity).
+/// Asks a member what it did since its process started. See [`Observer`](crate::client::Observer).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityRequest {
     /// The number of recent log entries to return: at most [`MAX_LOG_TAIL`], and fewer if they are

@@ -13,7 +13,7 @@ pub type BackupId = u64;
 /// How long a member keeps an unused backup.
 pub const BACKUP_IDLE: Duration = Duration::from_secs(60);
 
-/// See [`Control::open_backup`](crate::api::Control::open_backup).
+/// Pins the state of a member for a [`Backup`](crate::client::Backup).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenBackupRequest {
     /// A linearizable backup has every write acknowledged before the request, and needs a leader. A
@@ -40,7 +40,7 @@ pub struct OpenBackupReply {
     pub estimated_bytes: u64,
 }
 
-/// See [`Control::read_backup`](crate::api::Control::read_backup).
+/// Asks for the next part of a [`Backup`](crate::client::Backup).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReadBackupRequest {
     /// The backup.
@@ -56,14 +56,14 @@ pub struct ReadBackupReply {
     pub bytes: Bytes,
 }
 
-/// See [`Control::close_backup`](crate::api::Control::close_backup).
+/// Closes a [`Backup`](crate::client::Backup).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseBackupRequest {
     /// The backup.
     pub backup: BackupId,
 }
 
-/// See [`Control::trigger_snapshot`](crate::api::Control::trigger_snapshot).
+/// See [`Client::trigger_snapshot_of`](crate::Client::trigger_snapshot_of).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerSnapshotReply {
     /// The last log index in the snapshot.
@@ -261,7 +261,7 @@ pub struct ScheduleInfo {
     pub overdue: bool,
 }
 
-/// See [`Control::verify_backup`](crate::api::Control::verify_backup).
+/// See [`Client::verify_backup_from`](crate::Client::verify_backup_from).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifyBackupRequest {
     /// The schedule.

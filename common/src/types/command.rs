@@ -1,6 +1,4 @@
-//! Writes: a [`Command`] has an [`Outcome`], or a [`Rejection`] if it changed nothing.
-//!
-//! These types are released, and never change. Newer writes are methods of [`Client`](crate::Client).
+//! Writes: a [`Command`] has an [`Outcome`](super::Outcome), or a [`Rejection`] if it changed nothing.
 
 use std::time::Duration;
 
@@ -9,146 +7,14 @@ use serde::{Deserialize, Serialize};
 
 pub use super::rejection::{Current, Quota, Rejection};
 use super::{
-    ChangeSchedule, Entry, LeaseId, LeaseInfo, NamespaceInfo, NamespaceSettings, Revision,
-    Schedule, SessionId, access::ChangeAccess, query::Get,
+    Command, Entry, Get, LeaseId, NamespaceSettings, Revision, SessionId, Step, StepResult,
 };
-use crate::BloomFilter;
+use crate::{BloomFilter, protocol::Payload};
 
-/// A write. It is applied completely or not at all.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Command {
-    /// Stores a value.
-    Put(Put),
-    /// Deletes keys.
-    Delete(Delete),
-    /// Deletes all keys with a prefix.
-    DeletePrefix(DeletePrefix),
-    /// Changes when a key expires.
-    Touch(Touch),
-    /// Adds to a number.
-    Increment(Increment),
-    /// Changes a part of a value.
-    Edit(Edit),
-    /// Renames a key.
-    Rename(Rename),
-    /// Runs several operations, depending on comparisons.
-    Txn(Txn),
-    /// Runs several commands and reads in order, each with its own result.
-    Run(Run),
-    /// Creates a namespace.
-    CreateNamespace(CreateNamespace),
-    /// Changes the settings of a namespace.
-    SetNamespace(SetNamespace),
-    /// Deletes a namespace and all its keys.
-    DeleteNamespace(DeleteNamespace),
-    /// Grants a lease.
-    GrantLease(GrantLease),
-    /// Extends a lease to its full TTL.
-    KeepAliveLease(KeepAliveLease),
-    /// Ends a lease and deletes its keys.
-    RevokeLease(RevokeLease),
-    /// Opens a session.
-    OpenSession(OpenSession),
-    /// Changes a schedule of backups.
-    ChangeSchedule(ChangeSchedule),
-    /// Adds items to a Bloom filter, or creates one.
-    AddItems(AddItems),
-    /// Stores a part of an exported Bloom filter.
-    LoadFilter(LoadFilter),
-    /// Changes users, roles and tokens.
-    ChangeAccess(ChangeAccess),
-}
+/// The payload of a [`Command`] whose outcome has one type, such as [`Put`] with its [`PutReply`].
+pub trait WriteCommand: Payload<Command> {}
 
-/// The result of a [`Command`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    /// A value was stored.
-    Put(PutReply),
-    /// Keys were deleted.
-    Deleted(DeleteReply),
-    /// The expiry of a key was changed.
-    Touched(TouchReply),
-    /// A number was changed.
-    Incremented(IncrementReply),
-    /// A part of a value was changed.
-    Edited(EditReply),
-    /// A key was renamed.
-    Renamed(RenameReply),
-    /// A transaction ran.
-    Txn(TxnReply),
-    /// Several steps ran.
-    Ran(RunReply),
-    /// A namespace was created or changed.
-    Namespace(NamespaceInfo),
-    /// A lease was granted or kept alive.
-    Lease(LeaseInfo),
-    /// A session was opened.
-    Session(SessionId),
-    /// A schedule of backups was changed.
-    Schedule(Box<Schedule>),
-    /// Users, roles or tokens were changed.
-    Access(Revision),
-    /// The cluster finished upkeep.
-    Done,
-    /// Items were added to a Bloom filter.
-    ItemsAdded(AddItemsReply),
-}
-
-/// The payload of a [`Command`] whose outcome has one type.
-pub trait WriteCommand: Into<Command> + Send + 'static {
-    /// The result of the command.
-    type Reply: Send;
-
-    /// Returns the reply in an outcome, or `None` if another command has such an outcome.
-    fn reply(outcome: Outcome) -> Option<Self::Reply>;
-}
-
-/// Connects each payload with its variant and its reply.
-macro_rules! payloads {
-    ($trait:ident: $message:ident -> $replies:ident {
-        $($payload:ident => $variant:ident($reply:ty)),* $(,)?
-    }) => {$(
-        impl From<$payload> for $message {
-            fn from(payload: $payload) -> Self {
-                Self::$payload(payload)
-            }
-        }
-
-        impl $trait for $payload {
-            type Reply = $reply;
-
-            fn reply(reply: $replies) -> Option<$reply> {
-                match reply {
-                    $replies::$variant(reply) => Some(reply),
-                    _ => None,
-                }
-            }
-        }
-    )*};
-}
-pub(crate) use payloads;
-
-payloads!(WriteCommand: Command -> Outcome {
-    Put => Put(PutReply),
-    Delete => Deleted(DeleteReply),
-    DeletePrefix => Deleted(DeleteReply),
-    Touch => Touched(TouchReply),
-    Increment => Incremented(IncrementReply),
-    Edit => Edited(EditReply),
-    Rename => Renamed(RenameReply),
-    Txn => Txn(TxnReply),
-    Run => Ran(RunReply),
-    CreateNamespace => Namespace(NamespaceInfo),
-    SetNamespace => Namespace(NamespaceInfo),
-    DeleteNamespace => Deleted(DeleteReply),
-    GrantLease => Lease(LeaseInfo),
-    KeepAliveLease => Lease(LeaseInfo),
-    RevokeLease => Deleted(DeleteReply),
-    OpenSession => Session(SessionId),
-    ChangeSchedule => Schedule(Box<Schedule>),
-    AddItems => ItemsAdded(AddItemsReply),
-    LoadFilter => Put(PutReply),
-});
+impl<P: Payload<Command>> WriteCommand for P {}
 
 /// A condition on the current state of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -596,29 +462,8 @@ pub struct Run {
     /// values or cost too much. Otherwise, the run ends early when it has read and written about 8 MiB of
     /// values, after at least one step. The caller sends the other steps again.
     ///
-    /// From feature level 2 on, a quota or a size limit that refuses a step also rejects the whole command.
+    /// A quota or a size limit that refuses a step also rejects the whole command.
     pub all_or_none: bool,
-}
-
-/// A step of a [`Run`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
-    /// Reads a key. In a missing namespace, no key exists.
-    Get(Get),
-    /// See [`Command::Put`].
-    Put(Put),
-    /// See [`Command::Delete`].
-    Delete(Delete),
-    /// See [`Command::Touch`].
-    Touch(Touch),
-    /// See [`Command::Increment`].
-    Increment(Increment),
-    /// See [`Command::Edit`].
-    Edit(Edit),
-    /// See [`Command::Rename`].
-    Rename(Rename),
-    /// See [`Command::AddItems`].
-    AddItems(AddItems),
 }
 
 /// The reply to a [`Run`].
@@ -628,31 +473,6 @@ pub struct RunReply {
     pub revision: Revision,
     /// One result for each step that ran, or `None` if a comparison did not hold.
     pub results: Option<Vec<StepResult>>,
-}
-
-/// The result of a [`Step`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StepResult {
-    /// The entry that was read, if it exists.
-    Entry(Option<Entry>),
-    /// A value was stored.
-    Put(PutReply),
-    /// Keys were deleted.
-    Deleted(DeleteReply),
-    /// The expiry of a key was changed.
-    Touched(TouchReply),
-    /// A number was changed.
-    Incremented(IncrementReply),
-    /// A part of a value was changed.
-    Edited(EditReply),
-    /// A key was renamed.
-    Renamed(RenameReply),
-    /// The step changed nothing.
-    Rejected(Rejection),
-    /// The step read a key in an earlier attempt, and the value was too large to be kept.
-    Forgotten,
-    /// Items were added to a Bloom filter.
-    ItemsAdded(AddItemsReply),
 }
 
 /// See [`Command::CreateNamespace`].

@@ -26,6 +26,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::BloomFilter;
+#[doc(inline)]
+pub use crate::protocol::{Command, Outcome, Query, QueryReply, Step, StepResult};
 pub use access::*;
 pub use activity::{
     Activity, ActivityRequest, Election, ElectionCause, Latencies, LogLine, MAX_LOG_TAIL,
@@ -70,7 +72,7 @@ pub type LeaseId = u64;
 /// The id of a session: the revision that opened it.
 pub type SessionId = u64;
 
-/// The commands and formats that a cluster uses. Levels 0, 1 and 2 are raftnode 0.1, 0.2 and 0.3.
+/// The commands and formats that a cluster uses. Levels 5 and 6 are raftnode 0.6 and 0.7.
 pub type FeatureLevel = u8;
 
 /// The maximum size of a key. It is fixed, because indexes and caches keep keys in memory.

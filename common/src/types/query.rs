@@ -1,112 +1,17 @@
-//! Reads: a [`Query`] has a [`QueryReply`].
+//! Reads: a [`Query`] has a [`QueryReply`](super::QueryReply).
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Entry, LeaseId, LeaseInfo, ListSchedules, NamespaceInfo, Revision, ScheduleInfo,
-    access::{AccessList, ListAccess, Sender, WhoAmI},
-    command::{BloomBlock, payloads},
-};
+use super::{Entry, LeaseId, LeaseInfo, Query, Revision};
+use crate::protocol::Payload;
 
-/// A read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Query {
-    /// Reads one key.
-    Get(Get),
-    /// Reads several keys from one state.
-    GetMany(GetMany),
-    /// Lists keys in order, a page at a time.
-    List(List),
-    /// Counts keys.
-    Count(Count),
-    /// Describes a namespace.
-    DescribeNamespace(DescribeNamespace),
-    /// Lists all namespaces, ordered by name. The reply has at most 32 MiB, which is enough for
-    /// about 300,000 namespaces.
-    ListNamespaces(ListNamespaces),
-    /// Lists leases, ordered by id, a page at a time.
-    ListLeases(ListLeases),
-    /// Describes a lease and its keys.
-    DescribeLease(DescribeLease),
-    /// Returns the current revision.
-    GetRevision(GetRevision),
-    /// Pins the current state, so that all pages of a listing show one revision. The leader keeps
-    /// the view while it leads, until it is unused for [`VIEW_IDLE`].
-    OpenView(OpenView),
-    /// Closes a view.
-    CloseView(CloseView),
-    /// Lists the schedules of backups.
-    ListSchedules(ListSchedules),
-    /// Reads the bits of a Bloom filter, to export it.
-    ReadBlocks(ReadBlocks),
-    /// Lists all users, roles and tokens. The reply has at most 32 MiB.
-    ListAccess(ListAccess),
-    /// Returns the sender of the request.
-    WhoAmI(WhoAmI),
-}
+/// The payload of a [`Query`], such as [`Get`] with its [`GetReply`].
+pub trait ReadQuery: Payload<Query> {}
 
-/// The reply to a [`Query`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum QueryReply {
-    /// See [`Query::Get`].
-    Entry(GetReply),
-    /// See [`Query::GetMany`].
-    Found(GetManyReply),
-    /// See [`Query::List`].
-    Entries(ListReply),
-    /// See [`Query::Count`].
-    Count(CountReply),
-    /// See [`Query::DescribeNamespace`].
-    Namespace(NamespaceInfo),
-    /// See [`Query::ListNamespaces`].
-    Namespaces(Vec<NamespaceInfo>),
-    /// See [`Query::ListLeases`].
-    Leases(ListLeasesReply),
-    /// See [`Query::DescribeLease`].
-    Lease(DescribeLeaseReply),
-    /// See [`Query::GetRevision`].
-    Revision(Revision),
-    /// See [`Query::OpenView`].
-    View(OpenViewReply),
-    /// See [`Query::CloseView`].
-    Closed(()),
-    /// See [`Query::ListSchedules`].
-    Schedules(Vec<ScheduleInfo>),
-    /// See [`Query::ReadBlocks`].
-    Blocks(Vec<BloomBlock>),
-    /// See [`Query::ListAccess`].
-    Access(AccessList),
-    /// See [`Query::WhoAmI`].
-    Sender(Sender),
-}
-
-/// The payload of a [`Query`].
-pub trait ReadQuery: Into<Query> + Send + 'static {
-    /// The result of the query.
-    type Reply: Send;
-
-    /// Returns the reply, or `None` if it belongs to another query.
-    fn reply(reply: QueryReply) -> Option<Self::Reply>;
-}
-
-payloads!(ReadQuery: Query -> QueryReply {
-    Get => Entry(GetReply),
-    GetMany => Found(GetManyReply),
-    List => Entries(ListReply),
-    Count => Count(CountReply),
-    DescribeNamespace => Namespace(NamespaceInfo),
-    ListNamespaces => Namespaces(Vec<NamespaceInfo>),
-    ListLeases => Leases(ListLeasesReply),
-    DescribeLease => Lease(DescribeLeaseReply),
-    GetRevision => Revision(Revision),
-    OpenView => View(OpenViewReply),
-    CloseView => Closed(()),
-    ListSchedules => Schedules(Vec<ScheduleInfo>),
-    ReadBlocks => Blocks(Vec<BloomBlock>),
-});
+impl<P: Payload<Query>> ReadQuery for P {}
 
 /// Which state a read may show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -81,7 +81,7 @@ impl FromStr for Cursor {
     }
 }
 
-/// See [`Data::watch`](crate::api::Data::watch).
+/// Waits for changes. The member that receives it replies, even if it does not lead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchRequest {
     /// The namespace. It need not exist yet.

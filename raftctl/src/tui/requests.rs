@@ -230,7 +230,7 @@ impl Requests {
     ) {
         let read = move |client: Client, consistency| {
             let query = query.clone();
-            async move { client.ask(query, consistency).await }
+            async move { client.read(query, consistency).await }
         };
         self.run(read_anywhere(self.client.clone(), read), |it, page| {
             let page = page.inspect_err(|error| it.shared.rights.on_error(error));

@@ -45,7 +45,7 @@ const LEASES: [i64; 2] = [7, -7];
 async fn write_etcd(client: &Client, action: Action) -> etcd::Reply {
     let namespace = grpc::NAMESPACE.to_owned();
     let write = common::protocol::Command::Etcd(etcd::Write { namespace, action });
-    match client.submit(&write).await {
+    match client.apply(&write).await {
         Ok(common::protocol::Outcome::Etcd(reply)) => reply,
         other => panic!("{write:?}: {other:?}"),
     }
@@ -76,7 +76,7 @@ async fn create_namespaces(client: &Client) {
         steps: (0..LARGE_KEYS).map(put).collect(),
         ..Run::default()
     };
-    client.request(run).await.expect("keys");
+    client.write(run).await.expect("keys");
     space.delete_prefix("k").await.expect("delete");
 }
 
@@ -111,7 +111,7 @@ pub(super) async fn fill(member: &Member, setup: Setup<'_>, part: &'static str) 
         all_or_none: true,
         ..Run::default()
     };
-    client.request(run).await.expect("values");
+    client.write(run).await.expect("values");
 
     let id = LEASES[usize::from(!is_first)];
     write_etcd(&client, Action::Grant { id, ttl: TTL }).await;
@@ -137,7 +137,7 @@ pub(super) async fn fill(member: &Member, setup: Setup<'_>, part: &'static str) 
             },
             namespace: grpc::NAMESPACE.to_owned(),
         };
-        client.request(create).await.expect("token");
+        client.write(create).await.expect("token");
     } else {
         let replies = resp::Client::connect(member.client()).run(&format!(
             "SELECT {part}; XADD orders 1-1 a 1; XADD orders 2-1 b 2; XADD orders 3-1 c 3; XADD orders 4-1 d 4; \
@@ -161,7 +161,7 @@ pub(super) async fn dump(member: &Member, setup: Setup<'_>) -> String {
         let types = TYPED.map(|it| Step::GetType(Get::new(part, it.as_str())));
         let date = Step::GetDate(Get::new(part, DATED));
         let steps = ReadSteps(types.into_iter().chain([date]).collect());
-        let reply = client.ask(steps, Consistency::STALE).await;
+        let reply = client.read(steps, Consistency::STALE).await;
         lines.push(json!(reply.expect("types and date").results));
     }
     if setup.closed {

@@ -27,7 +27,7 @@ async fn create_namespaces(client: &Client) {
     CACHE.clone_into(&mut cache.limits.name);
     cache.limits.max_keys = Change::Set(3);
     let create = Command::Configure(Box::new(cache));
-    client.submit(&create).await.expect("cache");
+    client.apply(&create).await.expect("cache");
     client.namespace(CACHE).put("kept", "").await.expect("put");
 
     client.create_namespace(BITS).await.expect("namespace");
@@ -65,14 +65,14 @@ pub(super) async fn fill(client: &Client, part: &'static str) {
         hits: 1,
         misses: 2,
     }));
-    client.submit(&reads).await.expect("reads");
+    client.apply(&reads).await.expect("reads");
 
     let steps = BITMAPS.map(|(key, byte)| set_bit(key, 8 * byte + u32::from(!is_first)));
     let run = Run {
         steps: steps.into(),
         ..Run::default()
     };
-    client.request(run).await.expect("bits");
+    client.write(run).await.expect("bits");
 }
 
 async fn assert_last_byte(client: &Client, (key, byte): (&'static str, u32), last: u8) {

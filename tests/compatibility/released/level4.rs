@@ -30,7 +30,7 @@ async fn run(client: &Client, step: Step) -> StepResult {
         ..Run::default()
     };
 
-    let reply = client.request(run).await.expect("run");
+    let reply = client.write(run).await.expect("run");
     reply.results.expect("results").remove(0)
 }
 

@@ -208,7 +208,7 @@ async fn fill_history(client: &Client) -> Revision {
         .map(|keys| run(keys.iter().cloned().map(put).collect(), true));
     let large = Command::from(Put::new(DATA, "large", vec![0; MIB]));
     for command in puts.chain([delete_prefix("gone/").into(), large.clone(), large]) {
-        client.submit(&command).await.expect("write");
+        client.apply(&command).await.expect("write");
     }
     before
 }
@@ -230,7 +230,7 @@ async fn fill(client: &Client) -> LeaseId {
         run(vec![push(vec![vec![b'v'; 100].into(); 5000])], false),
         run(many.map(Step::Put).collect(), true),
     ] {
-        client.submit(&command).await.expect("write");
+        client.apply(&command).await.expect("write");
     }
     lease
 }

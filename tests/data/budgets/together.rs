@@ -4,7 +4,7 @@ use std::{future::pending, io::Write, iter::repeat_with, net::TcpStream, time::D
 
 use bytes::Bytes;
 use common::{
-    api::DataRequest,
+    protocol::DataRequest,
     types::{Consistency, Get, Put},
 };
 use hyper::Method;

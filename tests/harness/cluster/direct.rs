@@ -11,11 +11,10 @@ use std::{
 use bytes::Bytes;
 use common::{
     Error,
-    api::DataClient,
-    protocol,
+    protocol::DataClient,
     transport::{
-        Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES,
-        MAX_REPLY_BYTES, Service, Welcome, connect, exchange, framed, reframe,
+        Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, Service,
+        Welcome, connect, exchange, framed, reframe,
     },
     types::{
         Consistency, Count, CountReply, Delete, DeleteReply, Get, GetReply, List, ListReply, Put,
@@ -139,20 +138,6 @@ impl Direct {
         };
         self.read(count, consistency).await
     }
-}
-
-/// Connects to one member with the latest protocol. [`Direct`] has only the requests of the first release.
-pub(super) async fn open_latest(address: &str) -> io::Result<protocol::DataClient> {
-    let hello = Hello {
-        protocol: LATEST_PROTOCOL,
-        ..Hello::new(Service::Data, false)
-    };
-    let (connection, reply) = greet(address, hello).await?;
-    if !matches!(reply, HelloReply::Welcome(_)) {
-        return Err(io::Error::other(format!("{reply:?}")));
-    }
-    let connection = reframe(connection, MAX_REPLY_BYTES);
-    Ok(protocol::DataClient::new(client::Config::default(), connection).spawn())
 }
 
 /// Converts a broken connection to `OutcomeUnknown`, as the client library does.

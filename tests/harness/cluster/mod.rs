@@ -27,7 +27,6 @@ use std::{
 use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
-    protocol::DataClient,
     transport::Credentials,
     types::{Change, Consistency, List, MemberDetails, MemberStatus, ProblemCode, Role},
 };
@@ -485,14 +484,6 @@ impl Cluster {
     pub(crate) async fn direct(&self, index: usize) -> Direct {
         wait_for("a connection to a member", async || {
             Direct::open(self.address(index), false).await.ok()
-        })
-        .await
-    }
-
-    /// The same with all requests of the latest protocol.
-    pub(crate) async fn latest(&self, index: usize) -> DataClient {
-        wait_for("a connection to a member", async || {
-            direct::open_latest(self.address(index)).await.ok()
         })
         .await
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use common::types::{ChangeSchedule, ProblemCode, ScheduleChange};
+use common::types::ProblemCode;
 
 use super::{
     BUCKET, Server,
@@ -164,26 +164,6 @@ async fn no_base_lands_on_an_empty_mount_point() {
         &["leader", "transfer", first.as_str().expect("name"), "--yes"],
     );
     assert_eq!(maker(), first);
-}
-
-#[tokio::test]
-async fn a_client_that_knows_no_kept_log_does_not_end_it() {
-    let (cluster, _shared, url) = start_with_folder(1, &[]).await;
-    keep_log(&cluster, &url, &["--keep-log", "3d"]).await;
-    let client = cluster.client().await;
-    let mut settings = schedule(&client).await.expect("schedule").schedule.settings;
-    settings.keep.daily = 7;
-
-    // This connection has the protocol of the first release.
-    let set = ChangeSchedule {
-        name: "nightly".to_owned(),
-        change: ScheduleChange::Set(settings.clone()),
-    };
-    cluster.direct(0).await.write(None, set).await.expect("set");
-
-    let changed = schedule(&client).await.expect("schedule").schedule;
-    assert_eq!(changed.settings, settings);
-    assert_eq!(client.kept_logs().await.expect("logs").len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

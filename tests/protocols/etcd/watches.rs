@@ -236,7 +236,7 @@ async fn many_watches_resume_unless_they_have_missed_something() {
         max_age: Change::Keep,
         max_bytes: Change::Set(1 << 20),
     };
-    cluster.client().await.request(limits).await.unwrap();
+    cluster.client().await.write(limits).await.unwrap();
     let start = client
         .call(Put::new("k0", "missed"))
         .await

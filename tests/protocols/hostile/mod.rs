@@ -6,7 +6,7 @@ use std::io::Write;
 
 use bytes::{BufMut, BytesMut};
 use common::{
-    api::DataRequest,
+    protocol::DataRequest,
     transport::{Hello, HelloReply, PROTOCOL_VERSION, Service},
     types::{Consistency, Get},
 };

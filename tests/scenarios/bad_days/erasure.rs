@@ -82,7 +82,7 @@ impl Way {
                 keys_only: false,
                 max_wait: Duration::from_millis(10),
             };
-            let member = world.cluster.latest(index).await;
+            let member = world.cluster.direct(index).await.data;
             look(
                 "watch",
                 &rpc_result(member.watch(within(DEFAULT_TIMEOUT), None, request).await),

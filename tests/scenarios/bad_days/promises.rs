@@ -83,7 +83,7 @@ pub(super) async fn a_refused_command_changes_nothing(world: &mut World, conditi
     let (command, may_add) = all.choose(&mut world.rng).expect("command");
     condition.renew(world).await;
     let before = world.digest().await;
-    let result = world.client().submit(command).await;
+    let result = world.client().apply(command).await;
     let context = format!(
         "{:.300}\ngot: {:.300}",
         format!("{command:?}"),

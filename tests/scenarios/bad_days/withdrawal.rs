@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use common::{
-    api::{DataRequest, DataResponse},
     protocol::Command,
+    protocol::{DataRequest, DataResponse},
     transport::{Connection, Hello, HelloReply, Service, framed, reframe},
     types::Put,
 };
@@ -108,7 +108,7 @@ async fn the_finish_of_an_upgrade_is_audited_after_its_timeout() {
     let cluster = found_at_level(LATEST - 1, true, &[]).await;
     cluster.settled().await;
     let member = &cluster.members()[0];
-    let data = cluster.latest(0).await;
+    let data = cluster.direct(0).await.data;
 
     // The entry reaches the log in time, but is applied only after the request has timed out.
     set_apply_time(machine(member), Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! Tests [`Client::local`] with a member that knows only the released [`api`](crate::api).
+//! Tests [`Client::embedded`].
 
 use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
@@ -29,19 +29,18 @@ impl Inside {
         });
         (
             Arc::clone(&member),
-            Client::local(member, TEST_TIMEOUT, None),
+            Client::embedded(member, TEST_TIMEOUT, None),
         )
     }
 }
 
-impl LocalMember for Inside {
+impl EmbeddedMember for Inside {
     fn address(&self) -> &str {
         &self.port.leader.address
     }
 
     fn welcome(&self) -> Welcome {
         Welcome {
-            // A program may pass on the greeting of a newer member.
             protocol: LATEST_PROTOCOL,
             cluster_id: String::new(),
             node_id: 1,
@@ -115,16 +114,6 @@ async fn another_leader_is_reached_over_the_network() {
     assert_eq!(client.write(put("k")).await.unwrap().revision, 2);
     assert_eq!(*member.calls.lock(), []);
     assert_eq!(member.port.greeted(), 0);
-}
-
-#[tokio::test]
-async fn an_operation_of_a_newer_protocol_is_not_sent() {
-    let (_, client) = Inside::start(None).await;
-    let newer = client.namespace("default").describe_history().await;
-    assert!(
-        matches!(newer, Err(Error::UpgradeRequired { .. })),
-        "{newer:?}"
-    );
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::{
-    api::{DataRequest, DataResponse},
+    protocol::{DataRequest, DataResponse},
     transport::{
         Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Welcome, framed,
         reframe,
@@ -65,6 +65,7 @@ struct Script {
     /// The tags of the puts.
     tags: Vec<Option<Tag>>,
     cluster: &'static str,
+    protocol: u32,
 }
 
 /// A fake member.
@@ -88,6 +89,7 @@ impl Played {
             requests: 0,
             tags: Vec::new(),
             cluster: "",
+            protocol: PROTOCOL_VERSION,
         }));
         let (me, playing) = (leader.clone(), Arc::clone(&script));
         tokio::spawn(async move {
@@ -149,10 +151,10 @@ async fn greet(me: &Leader, script: &Mutex<Script>) -> HelloReply {
         Greeting::Follows(leader) => leader,
         Greeting::Leads => Some(me.clone()),
     };
-    let cluster = script.lock().cluster;
+    let script = script.lock();
     let welcome = Welcome {
-        protocol: PROTOCOL_VERSION,
-        cluster_id: cluster.to_owned(),
+        protocol: script.protocol,
+        cluster_id: script.cluster.to_owned(),
         node_id: me.id,
         leader,
         members: Vec::new(),
@@ -590,4 +592,22 @@ async fn requests_that_wait_for_one_search_share_its_failure() {
         );
     }
     assert!(hung.greeted() <= 10, "{}", hung.greeted());
+}
+
+#[tokio::test]
+async fn a_member_of_an_old_release_is_an_error_at_once() {
+    let old = Played::start(1, Greeting::Leads, Behaviour::Done).await;
+    old.script.lock().protocol = PROTOCOL_VERSION - 1;
+    let mut config = config([&old]);
+    config.timeout = NEVER;
+
+    let connecting = tokio::time::timeout(TEST_TIMEOUT, Client::connect(config.clone()));
+    let error = connecting.await.unwrap().err().unwrap();
+    assert_eq!(error.code(), crate::ErrorCode::Incompatible);
+    assert!(error.to_string().contains("upgrade the cluster"), "{error}");
+
+    let client = Client::new(config);
+    let writing = tokio::time::timeout(TEST_TIMEOUT, client.write(put("k")));
+    assert_eq!(writing.await.unwrap(), Err(error));
+    assert_eq!(old.requests(), 0);
 }

@@ -13,7 +13,7 @@ use tokio::{
 use super::*;
 use crate::{
     ClientConfig,
-    api::{DataRequest, DataResponse},
+    protocol::{DataRequest, DataResponse},
     transport::{
         Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Welcome, framed,
         reframe,

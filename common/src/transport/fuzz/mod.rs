@@ -13,7 +13,7 @@ use tokio_util::codec::Decoder;
 use super::{Hello, HelloReply, MAX_TIMEOUT, MessageCodec, Wire, write_postcard};
 use crate::{
     Error,
-    api::{ControlRequest, ControlResponse, DataRequest, DataResponse},
+    protocol::{ControlRequest, ControlResponse, DataRequest, DataResponse},
     types::{Activity, Latencies},
 };
 

@@ -33,17 +33,10 @@ pub(super) async fn create(
 ) -> Result<Option<Created>, Failure> {
     while !exists(name, &settings, client, invocation).await? {
         match client.configure(&without_quotas(name, &settings)).await {
-            Ok(configured) => {
-                let space = configured.space;
-                return Ok(Some(Created { settings, space }));
-            }
+            Ok(space) => return Ok(Some(Created { settings, space })),
             // A write of another client has just created it.
-            Err(error) if error.cause.code() == ErrorCode::NamespaceExists => {}
-            Err(error) if error.is_partial => {
-                let done = format!("namespace {name:?} was created without some of its settings");
-                return Err(Failure::from(error.cause).after(&done, "run the command again"));
-            }
-            Err(error) => return Err(refused(error.cause)),
+            Err(error) if error.code() == ErrorCode::NamespaceExists => {}
+            Err(error) => return Err(refused(error)),
         }
     }
     Ok(None)
@@ -116,7 +109,7 @@ impl Created {
                 },
                 ..Configure::default()
             };
-            client.configure(&quotas).await.map_err(|it| it.cause)?;
+            client.configure(&quotas).await?;
         }
 
         if let Some(notified) = self.settings.notify_keyspace_events {
@@ -125,7 +118,7 @@ impl Created {
                 namespaces,
                 notified,
             };
-            client.request(set).await?;
+            client.write(set).await?;
         }
 
         // Report the settings, and warn if the imported keys do not fit them.

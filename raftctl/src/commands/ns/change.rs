@@ -2,10 +2,7 @@
 
 use common::{
     Client, Error, ErrorCode,
-    protocol::{
-        Configure, ConfigureError, Configured, Description, EvictionPolicy, Recipient,
-        SettingsPreview,
-    },
+    protocol::{Configure, Description, EvictionPolicy, Recipient, SettingsPreview},
     types::{Change, DEFAULT_MAX_VALUE_BYTES, SetNamespace},
 };
 
@@ -13,21 +10,11 @@ use super::{Invocation, SettingsArgs, history, in_full, policy};
 use crate::{
     cluster::{losses, quota},
     output::{
-        Exit, Failure, Output, Record, Value, command, hint,
+        Exit, Failure, Output, Record, Value,
         shell::word,
         text::{counted, escape, exact, grouped, size},
     },
 };
-
-/// Notes that a change is complete, but its result is not known in full.
-fn note_unread(output: &Output) {
-    let describe = command("ns describe NS");
-    output.note(hint![
-        "not all settings could be read; ",
-        describe,
-        " shows them"
-    ]);
-}
 
 impl SettingsArgs {
     /// Checks the options, and returns their command.
@@ -89,7 +76,7 @@ pub(super) async fn create(
 
     let client = invocation.connect().await?;
     let created = client.configure(&change).await;
-    let exists = matches!(&created, Err(error) if error.cause.code() == ErrorCode::NamespaceExists);
+    let exists = matches!(&created, Err(error) if error.code() == ErrorCode::NamespaceExists);
 
     // If the namespace exists but is not for etcd, fail even with `--if-not-exists`.
     if is_etcd
@@ -105,19 +92,14 @@ pub(super) async fn create(
         return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
     }
 
-    let Configured { space, is_complete } = created.map_err(|error| {
-        let done = format!("namespace {name:?} was created without some of its settings");
-        failure(error, &done, "add them; `raftctl ns set --help` shows how")
-    })?;
+    let space = created?;
     let info = &space.info;
     let (id, revision) = (info.id, info.create_revision);
     let text = format!("created {}  id {id}  revision {revision}", escape(name));
     output.done_as(&in_full(&space), text)?;
     output.flush()?;
 
-    if !is_complete {
-        note_unread(output);
-    } else if space.history.is_none() && space.cache.is_none() {
+    if space.history.is_none() && space.cache.is_none() {
         let off = "keeps no history, so its changes cannot be undone";
         output.remark(
             if info.settings.default_ttl.is_some() && !change.names_history() {
@@ -148,39 +130,13 @@ pub(super) async fn set(
         return print_preview(&change, &client.preview_settings(&change).await?, output);
     }
     confirm(&change, &client, invocation).await?;
-    let Configured { space, is_complete } = client.configure(&change).await.map_err(|error| {
-        let done = format!("namespace {name:?} has some of its new settings");
-        failure(error, &done, "run the command again")
-    })?;
-    if !is_complete {
-        note_unread(output);
-        return output.done_as(&in_full(&space), escape(name));
-    }
+    let space = client.configure(&change).await?;
     if is_over_limits(&space) {
         output.note(format!(
             "{name} exceeds its limits: only deletes are accepted"
         ));
     }
     output.done_as(&in_full(&space), summary(&change, &space))
-}
-
-/// Converts an error. If an older cluster has made a part of the change, `done` says so, and `resume` completes it.
-fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
-    let hint = if error.is_refusal() {
-        hint![
-            "check with ",
-            command("ns describe NS"),
-            " which settings it has; the same change would be refused again"
-        ]
-    } else {
-        resume.into()
-    };
-    let failure = Failure::from(error.cause);
-    if error.is_partial {
-        failure.after(done, hint)
-    } else {
-        failure
-    }
 }
 
 pub(in crate::commands) fn is_over_limits(space: &Description) -> bool {
@@ -309,28 +265,4 @@ fn summary(change: &Configure, after: &Description) -> String {
         words.push(format!("evict-policy {policy}"));
     }
     words.join("  ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_partial_change_is_repeated_only_if_that_can_succeed() {
-        let repeats = |cause| {
-            let error = ConfigureError {
-                cause,
-                is_partial: true,
-            };
-            let hint = failure(error, "done", "repeat it").hint();
-            hint.expect("a hint").to_string().ends_with("repeat it")
-        };
-        assert!(repeats(Error::ShuttingDown));
-        assert!(!repeats(Error::UpgradeRequired {
-            reason: String::new()
-        }));
-        assert!(!repeats(Error::Invalid {
-            message: String::new()
-        }));
-    }
 }

@@ -146,7 +146,7 @@ fn token(info: &TokenInfo, is_dead: bool) -> Record {
 /// Tells the cluster a token, and the namespace of its etcd clients if it names one.
 async fn register(token: CreateToken, etcd: Option<&String>, client: &Client) -> Result<(), Error> {
     match etcd.cloned() {
-        Some(namespace) => client.request(etcd::CreateToken { token, namespace }).await,
+        Some(namespace) => client.write(etcd::CreateToken { token, namespace }).await,
         None => client.write(ChangeAccess::CreateToken(token)).await,
     }
     .map(drop)

@@ -206,7 +206,7 @@ impl<'a> Check<'a> {
         while !found.is_empty() {
             let get = |item: &Item| Step::GetType(Get::new(self.namespace(), item.key.clone()));
             let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
-            let reply = self.client.ask(steps, Consistency::Linearizable).await?;
+            let reply = self.client.read(steps, Consistency::Linearizable).await?;
             let results = reply.results;
             let answered = found.drain(..results.len().clamp(1, found.len()));
             for ((_, stored), result) in answered.zip(results) {

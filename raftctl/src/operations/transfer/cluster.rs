@@ -132,7 +132,7 @@ async fn run(client: &Client, transaction: Transaction) -> Result<Option<Committ
         steps,
         all_or_none: true,
     };
-    let reply = client.request(run).await?;
+    let reply = client.write(run).await?;
     let revision = reply.revision;
     Ok(reply.results.map(|results| Committed { revision, results }))
 }

@@ -70,7 +70,7 @@ pub(super) async fn put_all(
     let submit = async |action| {
         let namespace = namespace.to_owned();
         match client
-            .submit(&Command::Etcd(etcd::Write { namespace, action }))
+            .apply(&Command::Etcd(etcd::Write { namespace, action }))
             .await?
         {
             Outcome::Etcd(reply) => Ok(reply),

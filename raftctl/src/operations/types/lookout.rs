@@ -223,7 +223,7 @@ impl WriteTarget {
                 window: Window::Keys(vec![key.clone()]),
                 folds: false,
             };
-            let mut page = self.client.ask(query, Consistency::STALE).await.ok()?;
+            let mut page = self.client.read(query, Consistency::STALE).await.ok()?;
             let found = match page.items.pop() {
                 Some(BrowseItem::Key {
                     entry,

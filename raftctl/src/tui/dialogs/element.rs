@@ -142,7 +142,7 @@ async fn remove(
         ..Run::default()
     };
 
-    let Some(results) = client.request(run).await?.results else {
+    let Some(results) = client.write(run).await?.results else {
         return Ok(None);
     };
     match results.into_iter().next() {

@@ -118,11 +118,8 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
         };
 
         Ok(Some(it.shared.requests.change(|client| async move {
-            let created = client
-                .configure(&create)
-                .await
-                .map_err(|error| error.cause)?;
-            let is_off = created.is_complete && created.space.history.is_none();
+            let created = client.configure(&create).await?;
+            let is_off = created.history.is_none();
             let note = if is_off { " without a history" } else { "" };
             Ok(format!("created namespace {name}{note}"))
         })))
@@ -201,17 +198,14 @@ pub(crate) fn set_namespace(it: &mut Dashboard) {
             let before = &edited.before;
             let change = difference(&before.name, &before.settings, &typed_settings(dialog, 0)?);
             Ok(Some(it.shared.requests.change(|client| async move {
-                client
-                    .configure(&change)
-                    .await
-                    .map_err(|error| error.cause)?;
+                client.configure(&change).await?;
                 Ok(format!("saved the settings of {}", change.name()))
             })))
         },
     );
 }
 
-/// Returns the command that leads from one set of limits to another. It has one part, so it never fails halfway.
+/// Returns the command that leads from one set of limits to another.
 fn difference(name: &str, old: &NamespaceSettings, new: &NamespaceSettings) -> Configure {
     Configure {
         limits: SetNamespace {

@@ -42,7 +42,7 @@ pub(super) fn convert(scratch: &dyn Engine, index: u64, old: &[u8]) -> Result<Ve
         Action::Write {
             command,
             create_namespaces,
-        } => replay.write(&command.into(), tag, create_namespaces)?,
+        } => replay.write(&command, tag, create_namespaces)?,
         Action::CloseSession(id) => {
             replay.close_session(id)?;
             replay.upkeep(TICK)?

@@ -222,11 +222,7 @@ impl Call {
             .reserve_results(account, &command, self.deadline())
             .await?;
         let client = self.connection.gateway.client(self.sender);
-        let reply = match client
-            .with_timeout(self.patience())
-            .submit(&command)
-            .await?
-        {
+        let reply = match client.with_timeout(self.patience()).apply(&command).await? {
             Outcome::Etcd(reply) => reply,
             Outcome::Deleted(deleted) => Reply {
                 revision: deleted.revision,

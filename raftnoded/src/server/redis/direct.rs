@@ -43,7 +43,7 @@ pub(super) async fn send_run(
     run: Run,
 ) -> io::Result<Result<RunReply, Error>> {
     let backend = context.backend().clone();
-    context.attend(backend.client.request(run)).await
+    context.attend(backend.client.write(run)).await
 }
 
 /// Returns the results of a run with `count` steps, and counts them for the connection.

@@ -25,12 +25,12 @@ pub(super) async fn read_long<Q: Payload<Query> + Clone>(
     query: Q,
 ) -> Outcome<Option<Q::Reply>> {
     let client = context.backend().client.clone();
-    let first = client.ask(query.clone(), Consistency::Linearizable);
+    let first = client.read(query.clone(), Consistency::Linearizable);
     let result = match context.attend(first).await? {
         Err(Error::DeadlineExceeded { .. }) if !context.service().is_stalled() => {
             let client = client.with_timeout(MAX_TIMEOUT);
             // Boxed to keep the connection's future small.
-            Box::pin(context.attend(client.ask(query, Consistency::Linearizable))).await?
+            Box::pin(context.attend(client.read(query, Consistency::Linearizable))).await?
         }
         result => result,
     };
@@ -101,7 +101,7 @@ pub(super) async fn set_notifications(
     set: SetNotifications,
 ) -> Outcome<Reply> {
     let backend = context.backend().clone();
-    context.attend(backend.client.request(set)).await??;
+    context.attend(backend.client.write(set)).await??;
 
     // CONFIG GET reads the state of this member, so wait until that has the change.
     let _ = context.attend(context.service().current_hub()).await?;

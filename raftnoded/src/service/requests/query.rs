@@ -64,7 +64,7 @@ impl Routed for Query {
     }
 
     async fn forward(&self, leader: Client, consistency: Consistency) -> Result<QueryReply, Error> {
-        leader.query(self, consistency).await
+        leader.run(self, consistency).await
     }
 }
 

@@ -240,7 +240,7 @@ impl Reads {
         })
     }
 
-    /// Runs a read on this member, or at the leader. See [`Data::read`](common::api::Data::read).
+    /// Runs a read on this member, or at the leader. See [`Data::read`](common::protocol::Data::read).
     pub(crate) async fn read<R: Routed>(
         &self,
         call: &Call,

@@ -140,7 +140,7 @@ impl Watcher {
         self.running.token()
     }
 
-    /// Waits for the next events after a cursor. See [`Data::watch`](common::api::Data::watch).
+    /// Waits for the next events after a cursor. See [`Data::watch`](common::protocol::Data::watch).
     pub(crate) async fn watch(
         &self,
         call: &Call,

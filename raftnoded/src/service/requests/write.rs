@@ -87,7 +87,7 @@ impl Writes {
         })
     }
 
-    /// Runs a write on this member, or at the leader. See [`Data::write`](common::api::Data::write).
+    /// Runs a write on this member, or at the leader. See [`Data::write`](common::protocol::Data::write).
     pub(crate) async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.lifecycle.begin_request()?;
         rules::of_command(command).limits(&self.node.bounds)?;
@@ -97,7 +97,7 @@ impl Writes {
                 call,
                 Work::Write(command),
                 move || self.write_here(call, command),
-                move |leader| async move { leader.submit(command).await },
+                move |leader| async move { leader.apply(command).await },
             )
             .await
     }

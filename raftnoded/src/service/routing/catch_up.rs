@@ -94,7 +94,7 @@ impl CatchUp {
                 confirmed(call, consensus.read_barrier()).await?;
                 Ok(QueryReply::Revision(consensus.applied()))
             },
-            move |leader| async move { leader.query(query, Consistency::Linearizable).await },
+            move |leader| async move { leader.run(query, Consistency::Linearizable).await },
         );
 
         let QueryReply::Revision(revision) = asking.await? else {

@@ -131,7 +131,7 @@ pub(super) fn answer(
         };
 
         drop(admitted);
-        (response.for_protocol(connection.protocol), reply_memory)
+        (response.for_wire(), reply_memory)
     }
 }
 

@@ -101,7 +101,7 @@ impl Load {
         cache.limits.max_keys = Change::Set(12);
         for settings in [brief, cache] {
             let create = Command::Configure(Box::new(settings));
-            client.submit(&create).await.expect("namespace");
+            client.apply(&create).await.expect("namespace");
         }
         fill(&client, 0).await;
         cluster.turn_off_history(LARGE).await;

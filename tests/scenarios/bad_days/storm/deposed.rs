@@ -102,7 +102,7 @@ impl Storm {
             self.begin(leader, Fault::SlowDisk).await;
         }
         let mut readers = self.connect_readers(&minority).await;
-        let old_leader = self.cluster.latest(leader).await;
+        let old_leader = self.cluster.direct(leader).await.data;
         self.partition.minority.clone_from(&minority);
         self.change_connections(&mut readers).await;
 

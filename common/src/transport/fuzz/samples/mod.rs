@@ -10,7 +10,7 @@ use tarpc::{ClientMessage, Request};
 use super::bytes_of;
 use crate::{
     BloomFilter,
-    api::{ControlRequest, DataRequest},
+    protocol::{ControlRequest, DataRequest},
     token::TokenId,
     transport::{
         AwaitLeader, Hello, HelloReply, PROTOCOL_VERSION, Service, Welcome, context_until,

@@ -6,7 +6,7 @@ use tarpc::Response;
 use super::{super::bytes_of, SOME_TIME, filter, leader, member};
 use crate::{
     Error,
-    api::{ControlResponse, DataResponse},
+    protocol::{ControlResponse, DataResponse},
     token::TokenId,
     transport::Wire,
     types::*,

@@ -202,14 +202,13 @@ async fn configure(
         let preview = steps.client.preview_settings(change).await?;
         return Ok(in_full(&preview.after, Some(preview.losses)));
     }
-    let configured = steps.main().configure(change).await;
-    let configured = configured.map_err(|error| error.cause)?;
+    let configured = steps.main().configure(change).await?;
     let status = if change.creates() {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    Ok((status, in_full(&configured.space, None)).into_response())
+    Ok((status, in_full(&configured, None)).into_response())
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -73,7 +73,7 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
             keys: keys.collect(),
         });
 
-        let read = client.query(&query, Consistency::Linearizable).await;
+        let read = client.run(&query, Consistency::Linearizable).await;
         let results = read
             .and_then(GetMany::reply)
             .map(|found| found.entries.into_iter().map(StepResult::Entry).collect());
@@ -89,7 +89,7 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
     // Other reads need no log entry, either.
     if only_read(&steps) {
         let query = Query::Steps(ReadSteps(steps));
-        let read = client.query(&query, Consistency::Linearizable).await;
+        let read = client.run(&query, Consistency::Linearizable).await;
         let results = read.and_then(ReadSteps::reply).map(|reply| reply.results);
 
         let done = results.as_ref().map_or(0, Vec::len);
@@ -104,7 +104,7 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
         steps,
         ..Run::default()
     });
-    let ran = client.submit(&command).await.and_then(Run::reply);
+    let ran = client.apply(&command).await.and_then(Run::reply);
     let results = ran.map(|reply| reply.results.unwrap_or_default());
 
     let done = results.as_ref().map_or(0, Vec::len);

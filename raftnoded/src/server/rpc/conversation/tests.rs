@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    api::{DataRequest, DataResponse},
+    protocol::{DataRequest, DataResponse},
     transport::{framed, tune},
     types::{Consistency, Entry, Get, GetReply, Query, QueryReply},
 };

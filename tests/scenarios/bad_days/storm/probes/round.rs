@@ -169,7 +169,7 @@ pub(super) async fn eval(
         all_or_none,
     };
 
-    let Outcome::Ran(reply) = client.submit(&Command::Run(run)).await? else {
+    let Outcome::Ran(reply) = client.apply(&Command::Run(run)).await? else {
         panic!("a run gets another reply");
     };
     let text = |result| match result {
