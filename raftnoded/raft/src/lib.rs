@@ -63,8 +63,6 @@ mod membership;
 pub mod peer;
 #[cfg(test)]
 mod released;
-#[cfg(test)]
-mod simulation;
 mod space;
 mod storage;
 mod timing;

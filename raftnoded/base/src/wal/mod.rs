@@ -122,41 +122,6 @@ pub struct Options {
 /// Sees each record when the log is opened. `Break` stops the opening, and the log is unchanged.
 pub type Visit<'a> = dyn FnMut(RecordPosition, RecordRef<'_>) -> ControlFlow<()> + 'a;
 
-/// The functions of a log that the simulation of Raft replaces.
-pub trait Journal: Send + Sync {
-    /// Queues records and returns their positions. Does no I/O.
-    ///
-    /// `done` gets errors. Without `done`, the records wait for the next batch with a callback, for
-    /// a release, or for 1 MiB of them.
-    fn append(
-        &self,
-        records: &[RecordRef<'_>],
-        done: Option<Done>,
-    ) -> Result<Vec<RecordPosition>, RecordTooLarge>;
-
-    /// Reads records from a position on, up to `max_bytes` and at least one. Queued records are
-    /// read from memory. The payloads share buffers.
-    fn read_range(
-        &self,
-        from: RecordPosition,
-        max_bytes: usize,
-    ) -> io::Result<Vec<(RecordPosition, Record)>>;
-
-    /// Releases the segments before a sequence number, once everything appended so far is durable.
-    fn release(&self, before_segment: u32);
-
-    /// Returns the position of the next record, if it fits into the active segment.
-    fn end(&self) -> RecordPosition;
-
-    /// Writes and syncs what is queued, and ends the threads. Reads still work.
-    fn close(&self) -> io::Result<()>;
-
-    /// Returns the log, unless it is simulated.
-    fn wal(&self) -> Option<&Wal> {
-        None
-    }
-}
-
 /// An open log. Dropping it closes it.
 pub struct Wal {
     shared: Arc<Shared>,
@@ -324,10 +289,12 @@ impl Wal {
     pub fn sync_p99(&self) -> Duration {
         self.shared.stats.p99()
     }
-}
 
-impl Journal for Wal {
-    fn append(
+    /// Queues records and returns their positions. Does no I/O.
+    ///
+    /// `done` gets errors. Without `done`, the records wait for the next batch with a callback, for
+    /// a release, or for 1 MiB of them.
+    pub fn append(
         &self,
         records: &[RecordRef<'_>],
         done: Option<Done>,
@@ -360,23 +327,18 @@ impl Journal for Wal {
         Ok(positions)
     }
 
-    fn read_range(
-        &self,
-        from: RecordPosition,
-        max_bytes: usize,
-    ) -> io::Result<Vec<(RecordPosition, Record)>> {
-        self.read_records(from, max_bytes)
-    }
-
-    fn release(&self, before_segment: u32) {
+    /// Releases the segments before a sequence number, once everything appended so far is durable.
+    pub fn release(&self, before_segment: u32) {
         self.shared.release(before_segment);
     }
 
-    fn end(&self) -> RecordPosition {
+    /// Returns the position of the next record, if it fits into the active segment.
+    pub fn end(&self) -> RecordPosition {
         self.shared.lock().end
     }
 
-    fn close(&self) -> io::Result<()> {
+    /// Writes and syncs what is queued, and ends the threads. Reads still work.
+    pub fn close(&self) -> io::Result<()> {
         self.shared.close();
 
         // Join the writer first. It wakes the preallocator when it ends.
@@ -391,10 +353,6 @@ impl Journal for Wal {
             }
         }
         self.shared.failure().map_or(Ok(()), Err)
-    }
-
-    fn wal(&self) -> Option<&Wal> {
-        Some(self)
     }
 }
 

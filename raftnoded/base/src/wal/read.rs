@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::Wal;
 use super::record::{HEADER, Header, Record, RecordPosition, Role, encoded_size};
 use super::segment::{PAGE, Segment};
-use super::{Journal, Wal};
 
 /// The smallest read.
 const MIN_READ: usize = 4096;
@@ -75,7 +75,7 @@ impl Wal {
         let (mut at, end) = (RecordPosition::new(segment.sequence, PAGE), segment.end());
         while at.segment() == segment.sequence
             && at.offset() < end
-            && let Some((last, record)) = self.read_records(at, VERIFY_READ)?.pop()
+            && let Some((last, record)) = self.read_range(at, VERIFY_READ)?.pop()
         {
             let size = encoded_size(record.payload.len()) as u32;
             at = RecordPosition::new(last.segment(), last.offset() + size);
@@ -83,8 +83,9 @@ impl Wal {
         Ok(())
     }
 
-    /// See [`Journal::read_range`].
-    pub(super) fn read_records(
+    /// Reads records from a position on, up to `max_bytes` and at least one. Queued records are
+    /// read from memory. The payloads share buffers.
+    pub fn read_range(
         &self,
         from: RecordPosition,
         max_bytes: usize,

@@ -6,11 +6,6 @@ use std::io;
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    // Simulated time does not wait for another thread.
-    #[cfg(test)]
-    if crate::simulation::runtime::is_simulated() {
-        return Ok(work());
-    }
     tokio::task::spawn_blocking(work)
         .await
         .map_err(io::Error::other)

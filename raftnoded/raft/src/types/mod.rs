@@ -9,7 +9,6 @@ pub(crate) mod caller;
 pub(crate) mod codec;
 pub(crate) mod errors;
 pub(crate) mod majority;
-#[cfg(not(test))]
 mod runtime;
 pub(crate) mod server_metrics;
 pub(crate) mod step;
@@ -25,10 +24,6 @@ use common::{
 use raftnoded_state::state_machine::{self, Position};
 use serde::{Deserialize, Serialize};
 
-/// The simulation controls openraft's random numbers and tasks.
-#[cfg(test)]
-use super::simulation::runtime::Runtime;
-#[cfg(not(test))]
 use runtime::Runtime;
 
 /// An encoded [`Command`](common::protocol::Command), as it is stored in the log.

@@ -14,7 +14,7 @@ use std::{
 use bytes::Buf;
 use raftnoded_base::{
     engine::Engine,
-    wal::{self, Done, Journal, REPLACE, RecordRef, Wal},
+    wal::{self, Done, REPLACE, RecordRef, Wal},
 };
 use raftnoded_raft::types::MemberId;
 use raftnoded_state::state_machine::{self, Position};

@@ -48,7 +48,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io,
     ops::ControlFlow,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
@@ -75,7 +75,7 @@ use index::{Index, record};
 use raftnoded_base::process::failpoint::{self, Switch};
 use raftnoded_base::{
     process::failure::{DATA, Failure},
-    wal::{Done, Journal, OpenError, Options, REPLACE, RecordPosition, RecordRef, Visit, Wal},
+    wal::{Done, OpenError, Options, REPLACE, RecordPosition, RecordRef, Wal},
 };
 use raftnoded_state::state_machine;
 pub use raw::RawEntry;
@@ -116,8 +116,7 @@ pub struct LogStore {
 
 /// What the clones of a [`LogStore`] share.
 struct Shared {
-    /// The [`Wal`], or its replacement in a simulation. There, `journal.wal()` is `None`.
-    journal: Box<dyn Journal>,
+    wal: Wal,
     segment_bytes: u64,
     state: Mutex<State>,
     /// See [`LogStore::report_to`].
@@ -126,6 +125,8 @@ struct Shared {
     sealer: OnceLock<Sealer>,
     /// See [`LogStore::damage_flag`].
     is_damaged: watch::Sender<bool>,
+    #[cfg(test)]
+    interruption: races::Interruption,
 }
 
 impl LogStore {
@@ -178,36 +179,6 @@ impl LogStore {
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
         seal: Option<Seal>,
     ) -> Result<Self, Failure> {
-        let segment_bytes = u64::from(options.segment_bytes);
-        let log = Self::recover(
-            directory,
-            segment_bytes,
-            seal,
-            |directory, visit, is_whole| {
-                let wal = Wal::open_checked(directory, options, on_failure, visit, is_whole)?;
-                Ok(Box::new(wal))
-            },
-        )?;
-
-        // Opening has made the records durable. So a seal follows, as after any other sync.
-        log.seal();
-        Ok(log)
-    }
-
-    /// Builds the log from the records that a journal visits when it is opened.
-    ///
-    /// `open` gets the directory, the visitor for each record, and a function that tells whether the records so far have
-    /// reached the `seal`.
-    pub(crate) fn recover(
-        directory: PathBuf,
-        segment_bytes: u64,
-        seal: Option<Seal>,
-        open: impl FnOnce(
-            &Path,
-            &mut Visit<'_>,
-            &dyn Fn() -> bool,
-        ) -> Result<Box<dyn Journal>, OpenError>,
-    ) -> Result<Self, Failure> {
         // Replay each record into the index. The visitor cannot return an error, so it leaves the reason in `fault`.
         let mut index = Index::default();
         let mut fault = String::new();
@@ -226,8 +197,9 @@ impl LogStore {
             ControlFlow::Continue(())
         };
 
-        let opened = open(&directory, &mut visit, &|| unreached.get().is_none());
-        let journal = opened.map_err(|error| match error {
+        let is_whole = || unreached.get().is_none();
+        let opened = Wal::open_checked(&directory, options, on_failure, &mut visit, &is_whole);
+        let wal = opened.map_err(|error| match error {
             // The visitor has refused a record.
             OpenError::Unwanted { path, offset } => {
                 let path = path.display();
@@ -245,10 +217,10 @@ impl LogStore {
             Failure::damage(format!("the log in {directory} is incomplete: {reason}"))
         })?;
 
-        Ok(Self {
+        let log = Self {
             shared: Arc::new(Shared {
-                journal,
-                segment_bytes,
+                wal,
+                segment_bytes: u64::from(options.segment_bytes),
                 timing: OnceLock::new(),
                 sealer: OnceLock::new(),
                 is_damaged: watch::Sender::default(),
@@ -256,8 +228,14 @@ impl LogStore {
                     index,
                     ..State::default()
                 }),
+                #[cfg(test)]
+                interruption: races::Interruption::default(),
             }),
-        })
+        };
+
+        // Opening has made the records durable. So a seal follows, as after any other sync.
+        log.seal();
+        Ok(log)
     }
 
     /// Reports votes, commits and the time of syncs from now on. The metrics of openraft would tell them only after it
@@ -276,7 +254,7 @@ impl LogStore {
     ) -> Done {
         let timing = self.shared.timing.get().cloned();
         let queued = Instant::now();
-        // The journal keeps the callback, so a strong reference would be a cycle.
+        // The `Wal` keeps the callback, so a strong reference would be a cycle.
         let shared = Arc::downgrade(&self.shared);
 
         Box::new(move |result| {
@@ -301,10 +279,6 @@ impl LogStore {
     ///
     /// It takes the lock of the state, so the caller must not hold that.
     fn seal(&self) {
-        if self.shared.journal.wal().is_none() {
-            return;
-        }
-
         // A record with the index 0 would be a plain vote, so a log that ends there gets no seal.
         let state = self.state();
         if let Some(vote) = state.index.vote
@@ -325,7 +299,7 @@ impl LogStore {
             self.seal();
             let _ = self
                 .shared
-                .journal
+                .wal
                 .append(&[], Some(self.after_sync(None, drop)));
         }
     }
@@ -356,7 +330,7 @@ impl LogStore {
     /// Writes what is queued, and closes the files.
     pub fn close(&self) -> io::Result<()> {
         self.seal();
-        let closed = self.shared.journal.close();
+        let closed = self.shared.wal.close();
         if let Some(sealer) = self.shared.sealer.get() {
             sealer.close();
         }
@@ -375,7 +349,7 @@ impl LogStore {
 
     /// Returns the bytes that the log has ever had, approximately.
     pub(crate) fn written(&self) -> u64 {
-        self.linear(self.shared.journal.end())
+        self.linear(self.shared.wal.end())
     }
 
     /// Converts a position to the number of bytes before it, as if all earlier segments were full.
@@ -404,44 +378,37 @@ impl LogStore {
 
     /// See [`Wal::disk_bytes`].
     pub fn disk_bytes(&self) -> u64 {
-        self.shared.journal.wal().map_or(0, Wal::disk_bytes)
+        self.shared.wal.disk_bytes()
     }
 
     /// See [`Wal::sync_durations`].
     pub fn sync_durations(&self) -> Latencies {
-        let wal = self.shared.journal.wal();
-        wal.map(Wal::sync_durations).unwrap_or_default()
+        self.shared.wal.sync_durations()
     }
 
     /// See [`Wal::sync_p99`].
     pub fn sync_p99(&self) -> Duration {
-        let wal = self.shared.journal.wal();
-        wal.map(Wal::sync_p99).unwrap_or_default()
+        self.shared.wal.sync_p99()
     }
 
     /// See [`Wal::waiting`].
     pub fn waiting(&self) -> Duration {
-        let wal = self.shared.journal.wal();
-        wal.map(Wal::waiting).unwrap_or_default()
+        self.shared.wal.waiting()
     }
 
     /// See [`Wal::is_space_low`].
     pub fn is_space_low(&self) -> bool {
-        self.shared.journal.wal().is_some_and(Wal::is_space_low)
+        self.shared.wal.is_space_low()
     }
 
     /// See [`Wal::set_spare_room`].
     pub(crate) fn set_spare_room(&self, has_spare_room: bool) {
-        if let Some(wal) = self.shared.journal.wal() {
-            wal.set_spare_room(has_spare_room);
-        }
+        self.shared.wal.set_spare_room(has_spare_room);
     }
 
     /// See [`Wal::make_room`].
     pub fn make_room(&self) {
-        if let Some(wal) = self.shared.journal.wal() {
-            wal.make_room();
-        }
+        self.shared.wal.make_room();
     }
 
     /// Returns the index of the last entry; 0 if there is none.
@@ -559,13 +526,12 @@ impl LogStore {
 
     /// Returns the number of the segment that gets the next records.
     pub(crate) fn active_segment(&self) -> u32 {
-        self.shared.journal.end().segment()
+        self.shared.wal.end().segment()
     }
 
     /// See [`Wal::verify_after`].
     pub(crate) fn verify_after(&self, segment: u32) -> io::Result<Option<u32>> {
-        let wal = self.shared.journal.wal();
-        wal.map_or(Ok(None), |wal| wal.verify_after(segment))
+        self.shared.wal.verify_after(segment)
     }
 
     pub(crate) fn segment_bytes(&self) -> u64 {
@@ -574,7 +540,7 @@ impl LogStore {
 
     /// See [`Wal::retire_files`].
     pub(crate) fn retire_files(&self) -> io::Result<u32> {
-        self.shared.journal.wal().map_or(Ok(0), Wal::retire_files)
+        self.shared.wal.retire_files()
     }
 
     /// Releases the segments before `segment`, the number that [`retire_files`](Self::retire_files) has returned.
@@ -594,8 +560,7 @@ impl LogStore {
 
     /// See [`Wal::has_deleted`].
     pub(crate) fn has_deleted(&self, before_segment: u32) -> io::Result<bool> {
-        let wal = self.shared.journal.wal();
-        wal.map_or(Ok(true), |wal| wal.has_deleted(before_segment))
+        self.shared.wal.has_deleted(before_segment)
     }
 
     /// Writes the record of a purge up to `id`, and releases the segments that are no longer needed.
@@ -621,20 +586,20 @@ impl LogStore {
         }
 
         let done = self.after_sync(None, drop);
-        let appended = self.shared.journal.append(&records, Some(done));
+        let appended = self.shared.wal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;
 
         // The new records may span two segments, so keep everything from the first record on.
         if let Some(first) = positions.first() {
             let needed = state.index.oldest_needed(first.segment());
-            self.shared.journal.release(needed);
+            self.shared.wal.release(needed);
         }
         Ok(())
     }
 
     /// Queues records that nobody waits for. Returns their positions.
     fn append_unsynced(&self, records: &[RecordRef<'_>]) -> io::Result<Vec<RecordPosition>> {
-        let appended = self.shared.journal.append(records, None);
+        let appended = self.shared.wal.append(records, None);
         appended.map_err(io::Error::other)
     }
 
@@ -658,7 +623,7 @@ impl LogStore {
             let _ = synced.send(result);
         });
 
-        let appended = self.shared.journal.append(records, Some(done));
+        let appended = self.shared.wal.append(records, Some(done));
         appended.map_err(io::Error::other)?;
 
         Ok(async move {
@@ -791,7 +756,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let indexes = records.iter().map(|record| record.index);
             invariants::check_append(state.index.next(), indexes);
         }
-        let appended = self.shared.journal.append(&records, Some(done));
+        let appended = self.shared.wal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;
         debug_assert_eq!(
             positions.len(),

@@ -1,12 +1,10 @@
 //! Reads of the files while the log is purged or truncated.
 
-use std::{io, path::Path, sync::Arc};
+use std::{io, path::Path};
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use parking_lot::Mutex;
-use raftnoded_base::wal::{
-    Done, Journal, Options, Record, RecordPosition, RecordRef, RecordTooLarge, Wal,
-};
+use raftnoded_base::wal::Options;
 use tempfile::TempDir;
 
 use super::LogStore;
@@ -17,40 +15,16 @@ const OPTIONS: Options = Options {
     fsync: false,
 };
 
+type Race = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
 /// Runs during the next read, which fails if this does.
-type Interruption = Arc<Mutex<Option<Box<dyn FnOnce() -> io::Result<()> + Send>>>>;
+#[derive(Default)]
+pub(super) struct Interruption(Mutex<Option<Race>>);
 
-struct Interrupted(Wal, Interruption);
-
-impl Journal for Interrupted {
-    fn append(
-        &self,
-        records: &[RecordRef<'_>],
-        done: Option<Done>,
-    ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
-        self.0.append(records, done)
-    }
-
-    fn read_range(
-        &self,
-        from: RecordPosition,
-        max_bytes: usize,
-    ) -> io::Result<Vec<(RecordPosition, Record)>> {
-        let records = self.0.read_range(from, max_bytes);
-        let interruption = self.1.lock().take();
-        interruption.map_or(Ok(()), |it| it()).and(records)
-    }
-
-    fn release(&self, before_segment: u32) {
-        self.0.release(before_segment);
-    }
-
-    fn end(&self) -> RecordPosition {
-        self.0.end()
-    }
-
-    fn close(&self) -> io::Result<()> {
-        self.0.close()
+impl Interruption {
+    pub(super) fn run(&self) -> io::Result<()> {
+        let race = self.0.lock().take();
+        race.map_or(Ok(()), |race| race())
     }
 }
 
@@ -72,21 +46,11 @@ pub(crate) fn interrupted_log(
     directory: &Path,
     race: impl FnOnce(&mut LogStore) -> io::Result<()> + Send + 'static,
 ) -> LogStore {
-    let interruption = Interruption::default();
-    let opened = LogStore::recover(
-        directory.to_owned(),
-        16 << 10,
-        None,
-        |path, visit, is_whole| {
-            let wal = Wal::open_checked(path, OPTIONS, Box::new(|_| {}), visit, is_whole)?;
-            Ok(Box::new(Interrupted(wal, Arc::clone(&interruption))))
-        },
-    );
-    let mut log = opened.unwrap();
+    let mut log = LogStore::open(directory.to_owned(), OPTIONS, Box::new(|_| {})).unwrap();
     append(&mut log, 1, 0..6);
 
     let mut same = log.clone();
-    *interruption.lock() = Some(Box::new(move || race(&mut same)));
+    *log.shared.interruption.0.lock() = Some(Box::new(move || race(&mut same)));
     log
 }
 

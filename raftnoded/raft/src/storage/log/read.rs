@@ -160,7 +160,9 @@ impl LogStore {
                 .unwrap_or(usize::MAX)
                 .min(BATCH_BYTES);
             let before = wanted;
-            let records = self.shared.journal.read_range(from, bytes);
+            let records = self.shared.wal.read_range(from, bytes);
+            #[cfg(test)]
+            let records = self.shared.interruption.run().and(records);
 
             // A purge may have released the segment during the read, or another leader has replaced the entry.
             let has_moved = || self.state().index.position(before) != Some(from);

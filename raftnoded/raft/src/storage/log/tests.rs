@@ -1,3 +1,5 @@
+use std::path::Path;
+
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use tempfile::TempDir;
 
@@ -15,7 +17,7 @@ fn open(directory: &Path, segment_bytes: u32) -> LogStore {
 
 /// Returns the bytes left in the active segment.
 fn left(log: &LogStore) -> u32 {
-    (16 << 10) - log.shared.journal.end().offset()
+    (16 << 10) - log.shared.wal.end().offset()
 }
 
 #[tokio::test]
@@ -41,9 +43,9 @@ async fn the_marks_of_a_purge_survive_in_two_segments() {
             payload: Payload::Normal(Proposal(vec![0; payload as usize].into())),
         };
         log.append([entry], IOFlushed::noop()).await.unwrap();
-        let before = log.shared.journal.end().segment();
+        let before = log.shared.wal.end().segment();
         log.purge(id).await.unwrap();
-        split += u32::from(left(&log) > (11 << 10) && log.shared.journal.end().segment() > before);
+        split += u32::from(left(&log) > (11 << 10) && log.shared.wal.end().segment() > before);
         // Makes everything durable, and removes the released segments.
         log.save_vote(&Vote::new(2, 1)).await.unwrap();
         log.close().unwrap();
