@@ -144,6 +144,14 @@ pub(super) async fn run(seed: u64) {
     run_plan(Plan::draw(&mut rng), rng).await;
 }
 
+/// Returns the first of the `seeds` for each focus.
+pub(super) fn one_of_each_focus(seeds: impl Iterator<Item = u64> + Clone) -> [u64; 3] {
+    [Focus::Chaos, Focus::Ambushes, Focus::Weather].map(|focus| {
+        let has_focus = |seed: &u64| Plan::draw(&mut StdRng::seed_from_u64(*seed)).focus == focus;
+        seeds.clone().find(has_focus).expect("a seed")
+    })
+}
+
 /// Cuts the power of members that never sync.
 pub(super) async fn run_without_syncs(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
