@@ -136,12 +136,11 @@ impl Churn {
 }
 
 /// `RAFTNODE_CHANGES` sets the number of changes.
-async fn s21_members_come_and_go(store: &'static str) {
-    let plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s21_members_come_and_go() {
+    let plan = Plan::new("rocksdb");
     let mut cluster = plan.prepare();
-    if !plan.is_closed() {
-        cluster.close();
-    }
     for member in cluster.members_mut() {
         member.set(&["--rejoin"]);
     }
@@ -157,5 +156,3 @@ async fn s21_members_come_and_go(store: &'static str) {
     }
     churn.run.finish(200).await;
 }
-
-scenario!(s21_members_come_and_go);

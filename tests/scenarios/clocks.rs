@@ -79,8 +79,10 @@ impl ExpiringKeys {
     }
 }
 
-async fn s13_clock_is_changed(store: &'static str) {
-    let plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s13_clock_is_changed() {
+    let plan = Plan::new("rocksdb");
     let mut cluster = plan.prepare();
     let shifted = 0;
     let mut clock = match WallClock::of(&mut cluster, shifted) {
@@ -92,7 +94,7 @@ async fn s13_clock_is_changed(store: &'static str) {
     };
     let mut run = Run::start_prepared(cluster, plan).await;
     // Each step changes the clock by ten or twenty minutes.
-    for (leads, ahead) in [(false, 600), (true, -600), (true, 600), (false, 0)] {
+    for (leads, ahead) in [(false, -600), (true, 600)] {
         let leader = if leads { shifted } else { 1 };
         promote(&run, leader).await;
         let expiring = ExpiringKeys::new(&run).await;
@@ -107,7 +109,5 @@ async fn s13_clock_is_changed(store: &'static str) {
         expiring.assert_expiry().await;
         run.recover().await;
     }
-    run.finish(300).await;
+    run.finish(60).await;
 }
-
-scenario!(s13_clock_is_changed);

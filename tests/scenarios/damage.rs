@@ -7,7 +7,7 @@
 //! | the last copy of the vote | exit code 3; the message names the file |
 //! | missing entries and no copy of the seal, after an orderly stop | exit code 3; the message names entry and directory |
 //! | the same after a kill | the leader detects it; exit code 3, also at further starts |
-//! | the snapshot of the memory store, or a RocksDB table | the member repairs its state, at the latest after a read |
+//! | a table of RocksDB | the member repairs its state, at the latest after a read |
 //! | the identity file | exit code 3; the message names the file |
 //!
 //! The other members continue. Then the files are restored, or the member is replaced.
@@ -351,8 +351,10 @@ async fn replace(damaged: &mut Damaged) {
     damaged.run.recover().await;
 }
 
-async fn s10_files_are_damaged(store: &'static str) {
-    let mut member = Damaged::new(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s10_files_are_damaged() {
+    let mut member = Damaged::new("rocksdb").await;
     damage_log(&mut member).await;
     lose_log_after_kill(&mut member).await;
     lose_log_after_stop(&mut member).await;
@@ -361,8 +363,6 @@ async fn s10_files_are_damaged(store: &'static str) {
     replace(&mut member).await;
     member.run.finish(10 * CALLS).await;
 }
-
-scenario!(s10_files_are_damaged);
 
 /// Returns the files of a data directory that have content, by their kind.
 fn files_by_kind(data: &Path) -> BTreeMap<String, Vec<PathBuf>> {
@@ -384,17 +384,14 @@ fn used_bytes(path: &Path) -> usize {
 }
 
 /// Flips a bit at a random place in each trial. The state gets every other trial, and all files share the rest.
-///
-/// Only files whose paths begin with one of the `parts` are damaged.
-async fn damage_at_random(store: &'static str, trials: usize, parts: &[&str]) {
+async fn damage_at_random(store: &'static str, trials: usize) {
     let mut member = Damaged::new(store).await;
     compact(&member.run).await;
     let mut outcomes = BTreeMap::<_, usize>::new();
     let first: usize = member.run.rng.random_range(0..100);
     for trial in 0..trials {
         member.stop(true).await;
-        let mut kinds = Vec::from_iter(files_by_kind(&member.data));
-        kinds.retain(|(kind, _)| parts.iter().any(|part| kind.starts_with(part)));
+        let kinds = Vec::from_iter(files_by_kind(&member.data));
         let is_state = |kind: &str| kind.ends_with(".sst") || kind.ends_with(".snap");
         let (kind, files) = match trial % 2 {
             0 => kinds.iter().find(|it| is_state(&it.0)).expect("state"),
@@ -417,12 +414,6 @@ async fn damage_at_random(store: &'static str, trials: usize, parts: &[&str]) {
     }
     member.run.finish(CALLS).await;
 }
-
-async fn s10_random_places_are_damaged(store: &'static str) {
-    damage_at_random(store, 4, &["db/", "snapshot/", "wal/"]).await;
-}
-
-scenario!(s10_random_places_are_damaged);
 
 /// Flips a bit at a random place of a log, after a kill or an orderly stop under load.
 async fn damage_logs(store: &'static str, trials: usize) {
@@ -457,7 +448,7 @@ mod on_request {
     use crate::harness::variable;
 
     async fn random_places(store: &'static str) {
-        super::damage_at_random(store, variable("DAMAGE_TRIALS", 100), &[""]).await;
+        super::damage_at_random(store, variable("DAMAGE_TRIALS", 100)).await;
     }
 
     on_both_stores!(random_places, "on request: 100 trials for each store");

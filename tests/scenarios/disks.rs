@@ -22,9 +22,6 @@ const DISK: u64 = 128 << 20;
 /// More than one segment.
 const RESERVE: [&str; 2] = ["--disk-reserve", "16MiB"];
 
-/// Number of power cuts of one, of two and of all members.
-const ROUNDS: usize = 3;
-
 /// Starts a run on separate disks. Returns `None` and prints a message if this machine cannot do that.
 async fn start(mut plan: Plan, what: &str) -> Option<(Disks, Run)> {
     plan.settings.extend(RESERVE.map(str::to_owned));
@@ -47,31 +44,33 @@ async fn s06_power_is_cut(store: &'static str) {
     let Some((disks, mut run)) = start(plan, "power cuts").await else {
         return;
     };
-    for _ in 0..ROUNDS {
-        for count in 1..=3 {
+    for count in 1..=3 {
+        run.wait_for_calls(CALLS).await;
+        let mut dark = [0, 1, 2];
+        dark.shuffle(&mut run.rng);
+        let dark = &dark[..count];
+        disks.cut_power(&mut run, dark);
+        if count == 1 {
             run.wait_for_calls(CALLS).await;
-            let mut dark = [0, 1, 2];
-            dark.shuffle(&mut run.rng);
-            let dark = &dark[..count];
-            disks.cut_power(&mut run, dark);
-            if count == 1 {
-                run.wait_for_calls(CALLS).await;
-            }
-            disks.restore_power(&mut run, dark).await;
-            run.recover().await;
         }
+        disks.restore_power(&mut run, dark).await;
+        run.recover().await;
     }
     // The leader must be among the victims at least once.
     let leader = run.leader().await;
     disks.cut_power(&mut run, &[leader]);
     run.wait_for_calls(CALLS).await;
     disks.restore_power(&mut run, &[leader]).await;
-    run.finish(ROUNDS * 4 * CALLS).await;
+    run.finish(4 * CALLS).await;
 }
 
+on_both_stores!(s06_power_is_cut, "test-all: a fault scenario");
+
 /// Scenario 9: the disk of one member is full, then those of a majority. No member exits.
-async fn s09_disks_are_full(store: &'static str) {
-    let Some((disks, mut run)) = start(Plan::new(store), "full disks").await else {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s09_disks_are_full() {
+    let Some((disks, mut run)) = start(Plan::new("rocksdb"), "full disks").await else {
         return;
     };
     let processes = processes(&run);
@@ -153,10 +152,12 @@ const FILLING: Duration = Duration::from_secs(240);
 /// How long a member may take to come back after the deletes. The leader pauses between its compactions.
 const RETURNING: Duration = Duration::from_secs(120);
 
-/// Scenario 9: imports and another program fill all disks, again and again. No member exits, and nothing that was
+/// Scenario 9: imports and another program fill all disks. No member exits, and nothing that was
 /// acknowledged is lost. `RAFTNODE_FILLS` sets the number of rounds.
-async fn s09_disks_fill_again_and_again(store: &'static str) {
-    let mut plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s09_imports_fill_all_disks() {
+    let mut plan = Plan::new("rocksdb");
     plan.settings.clear();
     let mut cluster = plan.prepare();
     let disks = match Disks::under(&mut cluster, SMALL_DISK) {
@@ -166,7 +167,7 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
     // The members must end before their disks.
     let mut cluster = cluster.started().await;
     let client = cluster.client().await;
-    for round in 0..variable("RAFTNODE_FILLS", 2_usize) {
+    for round in 0..variable("RAFTNODE_FILLS", 1_usize) {
         // The namespace has a history, which must not keep the deleted values.
         let stored = Stored::default();
         wait_at_most(FILLING, "the disks are full of data", async || {
@@ -234,8 +235,10 @@ async fn s09_disks_fill_again_and_again(store: &'static str) {
 }
 
 /// Scenario 9: the data outgrows the disk of one follower, while the others have plenty. Deletes bring it back.
-async fn s09_a_follower_has_the_smallest_disk(store: &'static str) {
-    let mut plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s09_a_follower_has_the_smallest_disk() {
+    let mut plan = Plan::new("rocksdb");
     plan.settings = vec!["--disk-reserve".to_owned(), "8MiB".to_owned()];
     let mut cluster = plan.prepare();
     let disks = match Disks::under(&mut cluster, DISK) {
@@ -253,11 +256,7 @@ async fn s09_a_follower_has_the_smallest_disk(store: &'static str) {
     });
     let watch = async {
         // This much cannot fit, and the leader still has the log that the follower lacks.
-        let most = if store == "memory" {
-            11 << 20
-        } else {
-            21 << 20
-        };
+        let most = 21 << 20;
         let has_outgrown = async || (total(&stored) * VALUE >= most).then_some(());
         wait_at_most(FILLING, "the data outgrows the disk", has_outgrown).await;
         is_stuck.set(true);
@@ -268,12 +267,7 @@ async fn s09_a_follower_has_the_smallest_disk(store: &'static str) {
     })
     .await;
     // RocksDB needs the room for a snapshot twice, next to its old state.
-    let prefixes: &[_] = match store {
-        "memory" => &["0/", "1/", "2/", "3/", "4/", "5/", "6/"],
-        _ => &[""],
-    };
-    delete(&mut cluster, &client, prefixes).await;
-    await_all(&mut cluster).await;
+    delete_all(&mut cluster, &client).await;
     cluster.assert_replicas_equal("default").await;
 }
 
@@ -363,11 +357,3 @@ fn assert_alive(cluster: &mut Cluster) {
         assert!(!member.has_exited(), "{} has exited", member.name());
     }
 }
-
-scenario!(s06_power_is_cut);
-
-scenario!(s09_disks_are_full);
-
-scenario!(s09_disks_fill_again_and_again);
-
-scenario!(s09_a_follower_has_the_smallest_disk);

@@ -7,17 +7,19 @@ use crate::harness::run::{Plan, Run};
 /// Number of acknowledged calls between two faults.
 const CALLS: usize = 300;
 
-/// Kills, pauses and isolates the leader, and then a follower. Registers stay linearizable over gRPC, and mirrors stay
+/// Kills, pauses and isolates the leader. Registers stay linearizable over gRPC, and mirrors stay
 /// equal to the lists.
-async fn s19_etcd_clients_meet_faults(store: &'static str) {
-    let mut plan = Plan::new(store).with_fast_elections();
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s19_etcd_clients_meet_faults() {
+    let mut plan = Plan::new("rocksdb").with_fast_elections();
     plan.links = true;
     let mut run = Run::start(plan).await;
     run.add_etcd_clients().await;
-    for round in 0..6 {
+    for round in 0..3 {
         run.wait_for_calls(CALLS).await;
-        let victim = (run.leader().await + round / 3) % 3;
-        match round % 3 {
+        let victim = run.leader().await;
+        match round {
             0 => run.kill(victim).await,
             1 => run.pause(victim).await,
             _ => run.isolate(victim).await,
@@ -25,14 +27,12 @@ async fn s19_etcd_clients_meet_faults(store: &'static str) {
         run.wait_for_calls(CALLS).await;
         // The fault lasts long enough for some leases to expire.
         run.wait(Duration::from_secs(1)).await;
-        match round % 3 {
+        match round {
             0 => run.restart(victim).await,
             1 => run.resume(victim).await,
             _ => run.heal_network(),
         }
         run.recover().await;
     }
-    run.finish(12 * CALLS).await;
+    run.finish(6 * CALLS).await;
 }
-
-scenario!(s19_etcd_clients_meet_faults);

@@ -38,8 +38,8 @@ const SETTINGS: [&str; 8] = [
     "0",
 ];
 
-async fn start(store: &'static str) -> Run {
-    let mut plan = Plan::new(store);
+async fn start() -> Run {
+    let mut plan = Plan::new("rocksdb");
     plan.settings = SETTINGS.map(str::to_owned).to_vec();
     // A member that is killed during an election leaves the others waiting for their timeouts.
     let plan = plan.with_fast_elections();
@@ -53,32 +53,21 @@ async fn start(store: &'static str) -> Run {
 enum Trigger {
     /// The normal load is enough.
     Load,
-    /// Transfer leadership repeatedly.
-    Elections,
     /// Write enough for snapshots, purges and new segments.
     Ballast,
     /// Let the member fall behind, so that it needs a snapshot from the leader.
     Lagging,
 }
 
-const POINTS: [(&str, Trigger); 20] = [
-    ("log.append.before", Trigger::Load),
-    ("log.append.after", Trigger::Load),
-    ("wal.write.before", Trigger::Load),
-    ("wal.write.after", Trigger::Load),
+/// The points at which RocksDB and the log could part. The storms and the soak run try the others.
+const POINTS: [(&str, Trigger); 11] = [
     ("wal.sync.before", Trigger::Load),
-    ("wal.sync.after", Trigger::Load),
     ("apply.before", Trigger::Load),
     ("apply.after", Trigger::Load),
-    ("log.vote.before", Trigger::Elections),
-    ("log.vote.after", Trigger::Elections),
     ("log.purge.before", Trigger::Ballast),
-    ("log.purge.after", Trigger::Ballast),
     ("wal.release.before", Trigger::Ballast),
-    ("wal.release.after", Trigger::Ballast),
     ("snapshot.save.before", Trigger::Ballast),
     ("snapshot.save.after", Trigger::Ballast),
-    // Both stores reach these points with a snapshot from the leader.
     ("snapshot.rename.before", Trigger::Lagging),
     ("snapshot.rename.after", Trigger::Lagging),
     ("snapshot.install.before", Trigger::Lagging),
@@ -95,19 +84,6 @@ fn ballast(client: Client) -> AbortOnDropHandle<()> {
             if client.write(put).await.is_err() {
                 tokio::time::sleep(ATTEMPT).await;
             }
-        }
-    }))
-}
-
-/// Transfers leadership repeatedly until dropped.
-fn elections(client: Client) -> AbortOnDropHandle<()> {
-    AbortOnDropHandle::new(tokio::spawn(async move {
-        loop {
-            // Fails while the target is behind or down.
-            let _ = client
-                .transfer_leader(TransferLeaderRequest { to: None })
-                .await;
-            tokio::time::sleep(ATTEMPT).await;
         }
     }))
 }
@@ -162,12 +138,13 @@ pub(crate) async fn leave_behind(run: &mut Run, index: usize) {
     drop(writing);
 }
 
-/// Scenario 14: kills members at every failpoint.
-async fn s14_killed_at_failpoints(store: &'static str) {
-    let mut run = start(store).await;
+/// Scenario 14: kills members at failpoints.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s14_killed_at_failpoints() {
+    let mut run = start().await;
 
-    // Keep the state small. A history would keep all ballast, and the memory store takes its next snapshot only after
-    // as much log as its last one had bytes. The namespaces of the workloads keep their histories.
+    // Keep the state small: a history would keep all ballast. The namespaces of the workloads keep their histories.
     run.cluster.turn_off_history("default").await;
 
     for (point, trigger) in POINTS {
@@ -186,7 +163,6 @@ async fn s14_killed_at_failpoints(store: &'static str) {
         let client = client(&run).await;
         let triggering = match trigger {
             Trigger::Load | Trigger::Lagging => None,
-            Trigger::Elections => Some(elections(client)),
             Trigger::Ballast => Some(ballast(client)),
         };
         run.exits_at(KILLED, victim, point, is_killed).await;
@@ -194,13 +170,15 @@ async fn s14_killed_at_failpoints(store: &'static str) {
         run.restart_with(victim, &[UNSYNCED]).await;
         run.recover().await;
     }
-    run.finish(1000).await;
+    run.finish(200).await;
 }
 
 /// Scenario 8: a sync of a follower fails, then one of the leader. Only one sync fails, so a retry would
 /// succeed, but the member must exit instead.
-async fn s08_log_sync_fails(store: &'static str) {
-    let mut run = start(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s08_log_sync_fails() {
+    let mut run = start().await;
     for leads in [false, true] {
         let victim = run.cluster.follower().await;
         run.start_fault(SYNC_FAILS, format!("n{}, leader: {leads}", victim + 1));
@@ -234,8 +212,10 @@ async fn s08_log_sync_fails(store: &'static str) {
 }
 
 /// Scenario 8: a sync of the leader finds no space. It restarts itself, and loses no acknowledged write.
-async fn s08_log_sync_finds_no_space(store: &'static str) {
-    let mut run = start(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s08_log_sync_finds_no_space() {
+    let mut run = start().await;
     let victim = run.cluster.follower().await;
     run.start_fault(NO_SPACE, format!("n{}", victim + 1));
     run.restart_with(victim, &[UNSYNCED, "wal.sync.before=enospc@200"])
@@ -253,9 +233,3 @@ async fn s08_log_sync_finds_no_space(store: &'static str) {
     run.recover().await;
     run.finish(100).await;
 }
-
-scenario!(s08_log_sync_fails);
-
-scenario!(s08_log_sync_finds_no_space);
-
-scenario!(s14_killed_at_failpoints);

@@ -104,8 +104,10 @@ fn work(address: &str, mut next: u64, running: &AtomicBool, turns: &AtomicUsize)
     account
 }
 
-async fn s20_a_group_accounts_for_each_item(store: &'static str) {
-    let mut cluster = Cluster::start(&Plan::new(store).with_fast_elections().arguments()).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s20_a_group_accounts_for_each_item() {
+    let mut cluster = Cluster::start(&Plan::new("rocksdb").with_fast_elections().arguments()).await;
     assert_eq!(
         Client::connect(cluster.address(0)).run("XGROUP CREATE s g $ MKSTREAM"),
         "OK"
@@ -180,5 +182,3 @@ async fn s20_a_group_accounts_for_each_item(store: &'static str) {
     assert!(all(|it| &it.claimed).next().is_some());
     cluster.assert_replicas_equal("default").await;
 }
-
-scenario!(s20_a_group_accounts_for_each_item);

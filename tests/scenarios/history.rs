@@ -291,8 +291,10 @@ async fn inject(run: &mut Run, fault: Fault, writer: &Writer) {
     }
 }
 
-async fn s16_past_lists_and_events_fit_together(store: &'static str) {
-    let mut plan = Plan::new(store).with_fast_elections();
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s16_past_lists_and_events_fit_together() {
+    let mut plan = Plan::new("rocksdb").with_fast_elections();
     plan.links = true;
     plan.settings.extend(SETTINGS.map(str::to_owned));
     let mut run = Run::start(plan).await;
@@ -320,5 +322,3 @@ async fn s16_past_lists_and_events_fit_together(store: &'static str) {
     }
     run.finish(300).await;
 }
-
-scenario!(s16_past_lists_and_events_fit_together);

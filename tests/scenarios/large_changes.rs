@@ -158,8 +158,8 @@ struct Scene {
 }
 
 impl Scene {
-    async fn start(store: &'static str) -> Self {
-        let plan = Plan::new(store);
+    async fn start() -> Self {
+        let plan = Plan::new("rocksdb");
         let (cluster, links) = Cluster::prepare_behind_links(3, &plan.arguments(), plan.seed);
         let cluster = cluster.started().await;
         let client = cluster.client().await.with_timeout(DEFAULT_TIMEOUT);
@@ -367,9 +367,11 @@ async fn has_keys(cluster: &Cluster, index: usize) -> bool {
     count > 0
 }
 
-async fn s18_large_changes_stay_atomic(store: &'static str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s18_large_changes_stay_atomic() {
     use Fault::{KillAll, KillLeader, OtherWrites, Snapshot};
-    let mut scene = Scene::start(store).await;
+    let mut scene = Scene::start().await;
     for fault in [OtherWrites, Fault::Backup, KillLeader, KillAll, Snapshot] {
         let (mut delays, mut is_hit) = (DELAYS_MS.into_iter(), [false; 2]);
         while is_hit != [true; 2] {
@@ -387,5 +389,3 @@ async fn s18_large_changes_stay_atomic(store: &'static str) {
         "an observer has failed"
     );
 }
-
-scenario!(s18_large_changes_stay_atomic);

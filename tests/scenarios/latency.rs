@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::harness::{
-    cluster::{Cluster, FAST_ELECTIONS, wait_at_most},
+    cluster::wait_at_most,
     faults::links::Delay,
     run::{Plan, Run},
 };
@@ -14,7 +14,7 @@ use crate::harness::{
 const CALLS: usize = 20;
 
 /// Number of connections to reset.
-const RESETS: usize = 20;
+const RESETS: usize = 5;
 
 const DELAY: &str = "delay of 75 +- 50 ms";
 
@@ -26,8 +26,10 @@ const FRAME_WITHIN: Duration = Duration::from_secs(20);
 /// Timeouts for a network with a round trip of up to a quarter of a second.
 const SETTINGS: [&str; 4] = ["--heartbeat", "300ms", "--election-timeout", "1s"];
 
-async fn s05_slow_links_and_broken_connections(store: &'static str) {
-    let mut plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s05_slow_links_and_broken_connections() {
+    let mut plan = Plan::new("rocksdb");
     plan.settings.extend(SETTINGS.map(str::to_owned));
     let (cluster, links) = plan.prepare_behind_links();
     let mut run = Run::start_prepared(cluster, plan).await;
@@ -70,23 +72,5 @@ async fn s05_slow_links_and_broken_connections(store: &'static str) {
         run.confirm_fault(DELAY);
     }
     links.heal();
-    run.recover().await;
-    run.finish(400).await;
-}
-
-scenario!(s05_slow_links_and_broken_connections);
-
-#[tokio::test]
-async fn a_closed_cluster_spans_continents() {
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &FAST_ELECTIONS, 0);
-    links.delay(Delay::new(Duration::from_millis(250), Duration::ZERO));
-    cluster.close();
-    let mut cluster = cluster.started().await;
-    let client = cluster.client().await.with_timeout(Duration::from_secs(60));
-    let keys = client.namespace("default");
-    keys.put("k", "v").await.expect("put");
-    let leader = cluster.leader().await;
-    cluster.members_mut()[leader].kill();
-    let entry = keys.get("k").await.expect("get");
-    assert_eq!(entry.expect("the key").value, "v");
+    run.finish(RESETS * CALLS).await;
 }

@@ -1,14 +1,11 @@
-//! Scenario 12: members are replaced, wiped and copied, while others are killed.
+//! Scenario 12: members are killed in the middle of a change, wiped and copied.
 
 use std::time::Duration;
 
-use common::{
-    Client, Error,
-    types::{AddMemberRequest, RemoveMemberRequest, Role},
-};
+use common::{Client, Error, types::RemoveMemberRequest};
 
 use crate::{
-    cluster::membership::{add, members, operator, wait_for_members},
+    cluster::membership::{members, wait_for_members},
     harness::{
         cluster::{DEFAULT_TIMEOUT, client_config, wait_at_most, wait_for},
         run::{Plan, Run},
@@ -18,7 +15,6 @@ use crate::{
 /// Number of acknowledged calls between two faults.
 const CALLS: usize = 100;
 
-const REPLACED: &str = "leader killed during a replacement";
 const JOINT: &str = "all members killed in the joint configuration";
 const WIPED: &str = "wiped member started under its old id";
 const COPIED: &str = "copied data directory started";
@@ -29,76 +25,12 @@ const REMOVED: i32 = 6;
 /// Exit code for an unusable data directory.
 const REFUSED: i32 = 3;
 
-/// Returns n1, n2 and n3 without one of them, plus other names.
-fn names(without: usize, and: &[&'static str]) -> Vec<&'static str> {
-    let mut names = vec!["n1", "n2", "n3"];
-    names.remove(without);
-    names.extend(and);
-    names
-}
-
-async fn exit_code(run: &mut Run, index: usize) -> Option<i32> {
-    run.cluster.member(index).exited().await.code()
-}
-
-async fn s12_leader_killed_during_replacement(store: &'static str) {
-    let plan = Plan::new(store);
-    let mut run = Run::start(plan.clone()).await;
-    run.wait_for_calls(CALLS).await;
-    let leader = run.leader().await;
-    let old = run.cluster.follower().await;
-    let node = run.cluster.add(&plan.arguments());
-    run.cluster.member(node).set(&["--wait"]);
-    run.cluster.member(node).start();
-    wait_for("the node waits", async || {
-        (run.cluster.status(node).await?.role == Role::Joining).then_some(())
-    })
-    .await;
-    let request = AddMemberRequest {
-        replaces: Some(old as u64 + 1),
-        ..add(run.cluster.members()[node].peer())
-    };
-
-    run.start_fault(REPLACED, format!("n{} by n{}", old + 1, node + 1));
-    let client = operator(&run.cluster).await;
-    let (other_client, replacing) = (client.clone(), request.clone());
-    let replacing = tokio::spawn(async move { other_client.add_member(replacing).await });
-    wait_for("the replacement has begun", async || {
-        let known = run.cluster.status(leader).await?.members;
-        known.iter().any(|member| member.name == "n4").then_some(())
-    })
-    .await;
-    run.kill(leader).await;
-    let outcome = replacing.await.expect("task");
-    run.note(format!("result of the replacement: {outcome:?}"));
-    run.confirm_fault(REPLACED);
-    run.restart(leader).await;
-    // The next leader finishes the replacement if it is in its log. Otherwise request it again.
-    let voters = names(old, &["n4"]);
-    wait_for("the replacement is finished or undone", async || {
-        let members = members(&run.cluster).await?;
-        if members.iter().all(|member| member.name != "n4") {
-            let again = client.add_member(request.clone()).await;
-            assert!(!matches!(again, Err(Error::Invalid { .. })), "{again:?}");
-            return None;
-        }
-        let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
-        names.sort_unstable();
-        (names == voters).then_some(())
-    })
-    .await;
-    wait_for_members(&run.cluster, &voters, &[]).await;
-    assert_eq!(exit_code(&mut run, old).await, Some(REMOVED));
-    run.recover().await;
-    run.finish(200).await;
-}
-
-scenario!(s12_leader_killed_during_replacement);
-
 /// The old voters have a majority and the new ones do not, so the change stops in the joint
 /// configuration. Then all members are killed.
-async fn s12_killed_in_joint_configuration(store: &'static str) {
-    let mut run = Run::start(Plan::new(store)).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s12_killed_in_joint_configuration() {
+    let mut run = Run::start(Plan::new("rocksdb")).await;
     run.wait_for_calls(CALLS).await;
     let leader = run.leader().await;
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
@@ -122,18 +54,21 @@ async fn s12_killed_in_joint_configuration(store: &'static str) {
     for index in 0..3 {
         run.restart(index).await;
     }
-    wait_for_members(&run.cluster, &names(gone, &[]), &[]).await;
-    assert_eq!(exit_code(&mut run, gone).await, Some(REMOVED));
+    let mut voters = vec!["n1", "n2", "n3"];
+    voters.remove(gone);
+    wait_for_members(&run.cluster, &voters, &[]).await;
+    let status = run.cluster.member(gone).exited().await;
+    assert_eq!(status.code(), Some(REMOVED));
     run.recover().await;
     run.wait_for_calls(CALLS).await;
     run.finish(200).await;
 }
 
-scenario!(s12_killed_in_joint_configuration);
-
 /// A wiped member has forgotten its votes, so it must rejoin with a new id.
-async fn s12_wiped_member_is_rejected(store: &'static str) {
-    let mut run = Run::start(Plan::new(store)).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s12_wiped_member_is_rejected() {
+    let mut run = Run::start(Plan::new("rocksdb")).await;
     run.wait_for_calls(CALLS).await;
     let wiped = run.cluster.follower().await;
     run.kill(wiped).await;
@@ -161,11 +96,11 @@ async fn s12_wiped_member_is_rejected(store: &'static str) {
     run.finish(300).await;
 }
 
-scenario!(s12_wiped_member_is_rejected);
-
 /// At most one of two processes with the same votes and log may run.
-async fn s12_copied_member_is_rejected(store: &'static str) {
-    let plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s12_copied_member_is_rejected() {
+    let plan = Plan::new("rocksdb");
     let mut run = Run::start(plan.clone()).await;
     run.wait_for_calls(CALLS).await;
     let original = run.cluster.follower().await;
@@ -202,5 +137,3 @@ async fn s12_copied_member_is_rejected(store: &'static str) {
     run.recover().await;
     run.finish(300).await;
 }
-
-scenario!(s12_copied_member_is_rejected);

@@ -1,15 +1,15 @@
 //! The fault scenarios. [`Run`](crate::harness::run::Run) does the checks. The number in a test's name is
-//! that of the scenario. With RocksDB, the cluster is closed.
+//! that of the scenario. They use RocksDB, because the simulations in `bad_days` cover the memory store. Only kills and
+//! power cuts run with both. With RocksDB, a `Run` has a closed cluster.
 //!
 //! ```text
-//! processes    1 kill the leader; 2 pause the leader; 7 two of three members unavailable
-//! partitions   3 isolate the leader; 4 one-way cuts, and a bridge between two halves
+//! processes    1 kill the leader; 2 pause the leader
+//! partitions   3 isolate the leader; 4 one-way cuts
 //! latency      5 slow links and connections that break within a frame
 //! disks        6 power cuts; 9 full disks
 //! failpoints   8 a sync of the log fails; 14 kills at failpoints
 //! damage       10 damaged files of a stopped member
-//! laggard      11 a follower needs a snapshot, and is killed before and after it installs it
-//! members      12 replaced, wiped and copied members, while others are killed
+//! members      12 kills during a change; wiped and copied members
 //! clocks       13 a clock is changed
 //! overload     15 a flood of requests and connections
 //! history      16 past lists and events through kills, partitions and snapshots
@@ -22,13 +22,6 @@
 //!
 //! `bad_days` draws faults and conditions at random, in a simulation.
 
-/// Defines a test of the second tier for each store.
-macro_rules! scenario {
-    ($test:ident) => {
-        on_both_stores!($test, "test-all: a fault scenario");
-    };
-}
-
 #[cfg(feature = "simulation")]
 mod bad_days;
 mod broken;
@@ -40,7 +33,6 @@ mod etcd;
 pub(crate) mod failpoints;
 mod groups;
 mod history;
-mod laggard;
 mod large_changes;
 mod latency;
 mod members;

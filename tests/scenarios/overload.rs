@@ -25,7 +25,7 @@ use tokio::{
 use crate::harness::{
     cluster::{Direct, greet, within},
     run::{Plan, Run},
-    wire::{connect, hello, is_closed},
+    wire::{connect, is_closed},
 };
 
 /// Number of acknowledged calls before and during the flood.
@@ -113,15 +113,15 @@ impl Flood {
     }
 }
 
-/// Opens connections to both ports without completing the handshake, which begins with `hello`.
-fn half_open(ports: &[String; 2], hello: &[u8]) -> Vec<std::net::TcpStream> {
+/// Opens connections to both ports without completing the handshake.
+fn half_open(ports: &[String; 2]) -> Vec<std::net::TcpStream> {
     let mut held = Vec::new();
     for number in 0..HALF_OPEN_PER_PORT {
         for address in ports {
             let mut socket = connect(address);
-            let length = [0, 2, 4, hello.len() / 2][number % 4];
+            let length = [0, 2, 4, CLIENT_HELLO.len() / 2][number % 4];
             // The member may have closed the connection already.
-            let _ = socket.write_all(&hello[..length]);
+            let _ = socket.write_all(&CLIENT_HELLO[..length]);
 
             held.push(socket);
         }
@@ -167,13 +167,11 @@ async fn watch(direct: &Direct, from: Cursor) -> Result<WatchReply, Error> {
     result.expect("reply")
 }
 
-async fn s15_leader_is_overloaded(store: &'static str) {
-    let mut plan = Plan::new(store);
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s15_leader_is_overloaded() {
+    let mut plan = Plan::new("rocksdb");
     plan.settings.extend(SETTINGS.map(str::to_owned));
-    let hello = match plan.is_closed() {
-        true => CLIENT_HELLO.to_vec(),
-        false => hello(),
-    };
     let mut run = Run::start(plan).await;
     run.cluster.turn_off_history(NAMESPACE).await;
     run.wait_for_calls(CALLS).await;
@@ -189,7 +187,7 @@ async fn s15_leader_is_overloaded(store: &'static str) {
     run.start_fault(SLOW, "polls before and after the flood");
     run.start_fault(HALF_OPEN, format!("{HALF_OPEN_PER_PORT} on each port"));
     let targets = ports.clone();
-    let held = spawn_blocking(move || half_open(&targets, &hello));
+    let held = spawn_blocking(move || half_open(&targets));
     let held = held.await.expect("sockets");
     run.start_fault(FLOOD, format!("{FLOOD_CONNECTIONS} connections"));
     let flood = Flood::start(&ports[0]).await;
@@ -228,5 +226,3 @@ async fn s15_leader_is_overloaded(store: &'static str) {
     run.recover().await;
     run.finish(300).await;
 }
-
-scenario!(s15_leader_is_overloaded);

@@ -217,8 +217,10 @@ pub(super) async fn cause_faults(cluster: &mut Cluster, progress: impl AsyncFn(&
     progress(cluster).await;
 }
 
-async fn s17_numbers_move_between_lists(store: &'static str) {
-    let mut cluster = Cluster::start(&Plan::new(store).with_fast_elections().arguments()).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: a fault scenario"]
+async fn s17_numbers_move_between_lists() {
+    let mut cluster = Cluster::start(&Plan::new("rocksdb").with_fast_elections().arguments()).await;
     let running = Running(Arc::new(AtomicBool::new(true)));
     let mut workers = Vec::new();
     for form in [Form::Plain, Form::Transaction, Form::Script] {
@@ -243,5 +245,3 @@ async fn s17_numbers_move_between_lists(store: &'static str) {
     }
     cluster.assert_replicas_equal("default").await;
 }
-
-scenario!(s17_numbers_move_between_lists);

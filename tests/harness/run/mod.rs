@@ -297,9 +297,9 @@ impl Run {
         }
     }
 
-    /// Saves no evidence of a failure if `fails` is true.
-    pub(crate) fn expect_failure(&mut self, fails: bool) {
-        self.kept = fails;
+    /// Saves no evidence of a failure.
+    pub(crate) fn expect_failure(&mut self) {
+        self.kept = true;
     }
 
     /// Saves the evidence and panics with its location.
