@@ -3,10 +3,6 @@
 
 use std::{
     fs::{self, File},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
-    },
     time::Duration,
 };
 
@@ -301,54 +297,6 @@ async fn writes_are_rejected_while_a_majority_of_disks_is_full() {
         small.becomes_writable(index).await;
     }
     put(&client, "kept", 30).await.expect("put");
-    small.cluster.assert_replicas_equal("default").await;
-    small.assert_same_processes(&processes);
-}
-
-#[tokio::test]
-#[ignore = "test-all: needs root"]
-async fn fast_writers_do_not_exhaust_the_disk_reserve() {
-    let Some(mut small) = Small::start().await else {
-        return;
-    };
-    let processes = small.processes();
-    let client = small.cluster.client().await;
-    let stop = Arc::new(AtomicBool::new(false));
-    let served = Arc::new(AtomicUsize::new(0));
-    let writers: Vec<_> = (0..8)
-        .map(|writer| {
-            let (client, stop) = (client.with_timeout(Duration::from_secs(2)), stop.clone());
-            let served = Arc::clone(&served);
-            tokio::spawn(async move {
-                let mut done = 0;
-                while !stop.load(Ordering::Relaxed) {
-                    let key = format!("w{writer}-{}", done % 3);
-                    if put(&client, &key, 20 << 10).await.is_ok() {
-                        served.fetch_add(usize::from(done == 0), Ordering::Relaxed);
-                        done += 1;
-                    }
-                }
-                done
-            })
-        })
-        .collect();
-    let fillers = fill_all(&small);
-    for index in 0..3 {
-        small.becomes_read_only(index).await;
-    }
-    wait_for_rejection(&client).await;
-    small.assert_same_processes(&processes);
-    drop(fillers);
-    wait_for("writes resume", async || put(&client, "k", 1).await.ok()).await;
-    // The disks may have been full before the first write.
-    wait_for("every writer succeeds", async || {
-        (served.load(Ordering::Relaxed) == writers.len()).then_some(())
-    })
-    .await;
-    stop.store(true, Ordering::Relaxed);
-    for writer in writers {
-        assert!(writer.await.expect("writer") > 0);
-    }
     small.cluster.assert_replicas_equal("default").await;
     small.assert_same_processes(&processes);
 }

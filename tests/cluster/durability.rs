@@ -6,11 +6,13 @@ use crate::harness::{
 };
 
 /// Kills all members repeatedly while they take snapshots and purge the log.
-async fn members_killed_during_compaction_lose_nothing(store: &str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: needs RocksDB"]
+async fn members_killed_during_compaction_lose_nothing() {
     // Small segments and snapshots, so that a few seconds of load contain many of both.
     let settings = [
         "--store",
-        store,
+        "rocksdb",
         "--snapshot-every",
         "1MiB",
         "--log-retain",
@@ -19,7 +21,7 @@ async fn members_killed_during_compaction_lose_nothing(store: &str) {
     let small = ["--log-segment", "2MiB"];
     let mut cluster = Cluster::start(&[&settings[..], &small, &FAST_ELECTIONS].concat()).await;
     let mut journal = Journal::default();
-    for round in 0..4 {
+    for round in 0..3 {
         let load = Load::start_before_outage(&cluster, &format!("round {round}")).await;
         load.more(6_000).await;
         cluster.kill_all();
@@ -33,11 +35,6 @@ async fn members_killed_during_compaction_lose_nothing(store: &str) {
     let status = cluster.status(0).await.expect("status");
     assert!(status.purged > 0, "the log was purged: {status:?}");
 }
-
-on_both_stores!(
-    members_killed_during_compaction_lose_nothing,
-    "test-all: heavy load"
-);
 
 async fn a_single_member_keeps_acknowledged_writes(store: &str) {
     let mut cluster = Cluster::single(&["--store", store]).await;

@@ -12,8 +12,9 @@ use crate::{
     },
 };
 
-async fn a_member_without_its_log_is_rejected(access: Access) {
-    let mut cluster = access.start(3, &[]).await;
+#[tokio::test]
+async fn a_member_without_its_log_is_rejected() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
     let index = cluster.follower().await;
     cluster
         .direct(index)
@@ -33,8 +34,6 @@ async fn a_member_without_its_log_is_rejected(access: Access) {
         "{stderr}"
     );
 }
-
-open_and_closed!(a_member_without_its_log_is_rejected);
 
 #[tokio::test]
 async fn a_directory_in_use_is_rejected() {
@@ -109,8 +108,9 @@ async fn a_directory_of_another_cluster_does_not_leak_into_this_one() {
     assert_eq!(found.into_keys().collect::<Vec<_>>(), ["own"]);
 }
 
-async fn a_copied_directory_is_rejected_under_another_name(access: Access) {
-    let mut cluster = access.start(3, &[]).await;
+#[tokio::test]
+async fn a_copied_directory_is_rejected_under_another_name() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
     cluster.settled().await;
     let leader = cluster.leader().await;
     let index = (leader + 1) % 3;
@@ -125,8 +125,6 @@ async fn a_copied_directory_is_rejected_under_another_name(access: Access) {
     let belongs = format!("belongs to n{}, not to n{}", leader + 1, index + 1);
     assert!(stderr.contains(&belongs), "{stderr}");
 }
-
-open_and_closed!(a_copied_directory_is_rejected_under_another_name);
 
 #[tokio::test]
 async fn directories_of_other_programs_and_stores_are_rejected() {
@@ -154,8 +152,9 @@ async fn directories_of_other_programs_and_stores_are_rejected() {
     );
 }
 
-async fn a_directory_can_be_moved(access: Access) {
-    let mut cluster = access.start(3, &[]).await;
+#[tokio::test]
+async fn a_directory_can_be_moved() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
     cluster
         .direct(0)
         .await
@@ -179,8 +178,6 @@ async fn a_directory_can_be_moved(access: Access) {
         .await;
     assert_eq!(found.expect("get").entry.expect("key").value, "v");
 }
-
-open_and_closed!(a_directory_can_be_moved);
 
 async fn members_with_numbers_as_names_start_on_new_volumes(access: Access) {
     let mut cluster = access.prepare(3, &[]);

@@ -153,7 +153,9 @@ const LOG_BOUND: u64 = 24 << 20;
 /// Maximum size of the data directory, including a snapshot in progress.
 const DISK_BOUND: u64 = 48 << 20;
 
-async fn overwriting_keys_does_not_grow_the_disk_usage(store: &str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: needs RocksDB"]
+async fn overwriting_keys_does_not_grow_the_disk_usage() {
     let _alone = Slot::alone();
     let sizes = [
         "--snapshot-every",
@@ -163,7 +165,7 @@ async fn overwriting_keys_does_not_grow_the_disk_usage(store: &str) {
         "--log-segment",
         "4MiB",
     ];
-    let cluster = Cluster::start(&[&["--store", store], &sizes[..]].concat()).await;
+    let cluster = Cluster::start(&[&["--store", "rocksdb"], &sizes[..]].concat()).await;
     let client = cluster.client().await;
     // The default limit of a history exceeds the bounds.
     let space = client.namespace("default");
@@ -200,11 +202,8 @@ async fn overwriting_keys_does_not_grow_the_disk_usage(store: &str) {
     for writer in writers {
         writer.await.expect("writer");
     }
-    eprintln!("{store}: at most {most} bytes on disk");
-    assert!(
-        most < 2 * DISK_BOUND,
-        "{store}: {most} bytes on disk while writing"
-    );
+    eprintln!("at most {most} bytes on disk");
+    assert!(most < 2 * DISK_BOUND, "{most} bytes on disk while writing");
     for index in 0..3 {
         wait_for("disk usage falls below its limit", async || {
             let status = cluster.status(index).await?;
@@ -215,8 +214,3 @@ async fn overwriting_keys_does_not_grow_the_disk_usage(store: &str) {
     }
     cluster.assert_replicas_equal("default").await;
 }
-
-on_both_stores!(
-    overwriting_keys_does_not_grow_the_disk_usage,
-    "test-all: heavy load"
-);

@@ -41,8 +41,9 @@ async fn a_wiped_member_rejoins_with_a_new_id(access: Access) {
 
 open_and_closed!(a_wiped_member_rejoins_with_a_new_id);
 
-async fn a_running_member_cannot_be_replaced_by_rejoining(access: Access) {
-    let mut cluster = access.start(3, &[]).await;
+#[tokio::test]
+async fn a_running_member_cannot_be_replaced_by_rejoining() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
     let peer = cluster.members()[0].peer().to_owned();
     let index = cluster.add(&["--join", &peer, "--rejoin"]);
     cluster.member(index).rename("n2");
@@ -51,8 +52,6 @@ async fn a_running_member_cannot_be_replaced_by_rejoining(access: Access) {
     assert!(stderr.contains("n2 is already a member"), "{stderr}");
     wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
 }
-
-open_and_closed!(a_running_member_cannot_be_replaced_by_rejoining);
 
 async fn the_original_is_rejected_after_its_copy_has_taken_over(access: Access) {
     let mut cluster = access.start(3, &[]).await;

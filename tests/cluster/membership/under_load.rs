@@ -179,6 +179,8 @@ async fn kill_other_nodes(cluster: &mut Cluster) -> Vec<u64> {
 }
 
 /// Kills the leader shortly after it received a change. The next leader finishes or undoes the change.
+///
+/// The simulated histories of the membership try many more moments.
 async fn leader_killed_during(kind: &str, delays: &[u64]) {
     // A member that restarts during the election leaves the others waiting for their timeouts.
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
@@ -261,15 +263,15 @@ async fn leader_killed_during(kind: &str, delays: &[u64]) {
 
 #[tokio::test]
 async fn a_leader_killed_while_adding_a_member_leaves_a_valid_membership() {
-    leader_killed_during("add", &[0, 2, 5, 10, 30, 100, 200]).await;
+    leader_killed_during("add", &[2, 30]).await;
 }
 
 #[tokio::test]
 async fn a_leader_killed_while_replacing_a_member_leaves_a_valid_membership() {
-    leader_killed_during("replace", &[0, 5, 20, 100, 200, 300]).await;
+    leader_killed_during("replace", &[5, 100]).await;
 }
 
 #[tokio::test]
 async fn a_leader_killed_while_removing_a_member_leaves_a_valid_membership() {
-    leader_killed_during("remove", &[0, 1, 2, 4, 8]).await;
+    leader_killed_during("remove", &[1, 4]).await;
 }

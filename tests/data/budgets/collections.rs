@@ -202,14 +202,6 @@ pub(super) fn table() -> Vec<Row> {
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
-async fn commands_at_the_leader_with_the_memory_store() {
-    let mut limited = Limited::start("memory").await;
-    let leader = limited.cluster.leader().await;
-    no_row_harms_a_member(&mut limited, leader, &data(), table()).await;
-}
-
-#[tokio::test]
 #[ignore = "test-all: needs RocksDB"]
 async fn commands_at_a_follower_with_rocksdb() {
     let mut limited = Limited::start("rocksdb").await;

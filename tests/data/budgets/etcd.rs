@@ -135,8 +135,10 @@ fn rows(past: i64) -> Vec<Row> {
     rows
 }
 
-async fn no_etcd_call_harms_a_cluster(store: &str) {
-    let mut limited = Limited::start(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: heavy load"]
+async fn no_etcd_call_harms_a_cluster() {
+    let mut limited = Limited::start("memory").await;
     limited.cluster.create_etcd_namespace(NAMESPACE).await;
     let follower = limited.cluster.follower().await;
     let client = limited.cluster.grpc(follower);
@@ -212,5 +214,3 @@ async fn no_etcd_call_harms_a_cluster(store: &str) {
         );
     }
 }
-
-on_both_stores!(no_etcd_call_harms_a_cluster, "test-all: heavy load");

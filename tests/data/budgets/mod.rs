@@ -1,6 +1,8 @@
 //! The most expensive form of each command stops no member and causes no election.
 //!
 //! Each protocol has a table. A command that is missing from its table fails the test.
+//!
+//! These tests run one at a time, so each table uses only one of the stores.
 
 mod collections;
 mod etcd;

@@ -685,8 +685,10 @@ impl Limited {
     }
 }
 
-async fn no_request_harms_a_cluster(store: &str) {
-    let mut limited = Limited::start(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: needs RocksDB"]
+async fn no_request_harms_a_cluster() {
+    let mut limited = Limited::start("rocksdb").await;
     let client = limited.cluster.client().await.with_timeout(TIMEOUT);
     let first = client.revision().await.expect("revision");
     let lease = fill(&client).await;
@@ -750,8 +752,6 @@ async fn no_request_harms_a_cluster(store: &str) {
     limited.call_routes(lease, past).await;
 }
 
-on_both_stores!(no_request_harms_a_cluster, "test-all: heavy load");
-
 /// These fill the log, so they have a cluster of their own.
 #[rustfmt::skip]
 fn steps_of_redis() -> Vec<Row<Command>> {
@@ -768,8 +768,10 @@ fn steps_of_redis() -> Vec<Row<Command>> {
     ]
 }
 
-async fn no_step_of_redis_harms_a_cluster(store: &str) {
-    let mut limited = Limited::start(store).await;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: heavy load"]
+async fn no_step_of_redis_harms_a_cluster() {
+    let mut limited = Limited::start("memory").await;
     fill(&limited.cluster.client().await.with_timeout(TIMEOUT)).await;
     let write = |command| DataRequest::Write {
         on_behalf_of: None,
@@ -778,5 +780,3 @@ async fn no_step_of_redis_harms_a_cluster(store: &str) {
     };
     limited.send(steps_of_redis(), write).await;
 }
-
-on_both_stores!(no_step_of_redis_harms_a_cluster, "test-all: heavy load");

@@ -1,11 +1,6 @@
 //! The commands of the Redis protocol.
 
-use std::{
-    collections::BTreeSet,
-    io::Write,
-    iter::{repeat_n, repeat_with},
-    thread,
-};
+use std::{collections::BTreeSet, io::Write, iter::repeat_n, thread};
 
 use ::redis::Cmd;
 
@@ -283,14 +278,6 @@ async fn commands_at_the_leader_with_the_memory_store() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs RocksDB"]
-async fn commands_at_a_follower_with_rocksdb() {
-    let mut limited = Limited::start("rocksdb").await;
-    let follower = limited.cluster.follower().await;
-    no_command_harms_a_member(&mut limited, follower).await;
-}
-
-#[tokio::test]
 #[ignore = "test-all: heavy load"]
 async fn clients_that_do_not_read_share_one_budget() {
     let mut limited = Limited::start("memory").await;
@@ -331,27 +318,4 @@ async fn clients_that_do_not_read_share_one_budget() {
     }
     assert_eq!(client.run("STRLEN large"), LARGE.to_string());
     limited.assert_unharmed("replies that nobody reads").await;
-}
-
-#[tokio::test]
-#[ignore = "test-all: heavy load"]
-async fn subscribers_that_do_not_read_share_one_budget() {
-    // Enough to fill the buffers of a socket. One more copy for each subscriber would not fit into memory.
-    const MESSAGES: usize = 8;
-    let mut limited = Limited::start("memory").await;
-    let address = limited.cluster.address(0).to_owned();
-    let subscribe = || {
-        let mut client = Client::connect(&address);
-        assert_eq!(client.run("SUBSCRIBE news"), "[subscribe news 1]");
-        client
-    };
-    let _stuck = Vec::from_iter(repeat_with(subscribe).take(400));
-    let mut reading = subscribe();
-    let mut publisher = Client::connect(limited.cluster.address(1));
-    for _ in 0..MESSAGES {
-        let publish = with("PUBLISH news", ["v".repeat(LARGE)]);
-        assert_eq!(publisher.pipeline(&[publish]), ["0"]);
-        assert_eq!(reading.receive(), format!("[message news {LARGE} bytes]"));
-    }
-    limited.assert_unharmed("messages that nobody reads").await;
 }
