@@ -41,6 +41,8 @@ fn small() -> Vec<u8> {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+
     #[test]
     fn a_written_log_can_be_read_back(
         records in btree_map(

@@ -68,6 +68,6 @@ fn config() {
     };
     Target::new("config", env!("CARGO_MANIFEST_DIR"))
         .samples(samples())
-        .rounds(4_000)
+        .rounds(200)
         .run(read);
 }

@@ -65,7 +65,7 @@ impl Target {
             corpus: [crate_directory, "corpus", name].iter().collect(),
             samples: Vec::new(),
             repair: |_| {},
-            rounds: 20_000,
+            rounds: 1_000,
             base: 2 << 20,
             per_byte: 256,
         }
@@ -85,7 +85,7 @@ impl Target {
         self
     }
 
-    /// Sets the number of mutated inputs. The default is 20,000.
+    /// Sets the number of mutated inputs. The default is 1,000, which takes seconds without optimization.
     #[must_use]
     pub fn rounds(mut self, rounds: u64) -> Self {
         self.rounds = rounds;

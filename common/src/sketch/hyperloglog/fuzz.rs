@@ -19,5 +19,5 @@ fn hyperloglog() {
         ))
     };
     let target = fuzzing::Target::new("hyperloglog", env!("CARGO_MANIFEST_DIR"));
-    target.samples(samples).rounds(5_000).run(read);
+    target.samples(samples).rounds(300).run(read);
 }

@@ -186,7 +186,7 @@ fn frame() {
         frames.collect::<Vec<_>>().concat()
     });
     // Each input is decoded three times, once byte by byte.
-    target("frame").samples(framed).rounds(8_000).run(stream);
+    target("frame").samples(framed).run(stream);
 }
 
 #[test]

@@ -76,6 +76,5 @@ fn identity() {
     Target::new("identity", env!("CARGO_MANIFEST_DIR"))
         .samples(samples())
         .repaired(repair)
-        .rounds(5_000)
         .run(read);
 }

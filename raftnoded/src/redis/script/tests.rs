@@ -2,7 +2,7 @@ use std::{hint::black_box, mem::MaybeUninit, thread};
 
 use bytes::Bytes;
 use mlua::Lua;
-use raftnoded_base::limits::SCRIPT_STACK;
+use raftnoded_base::limits::{SCRIPT_STACK, ScriptLimits};
 use raftnoded_state::state_machine::script_id;
 
 use super::{
@@ -75,15 +75,17 @@ pub(super) fn error(text: &str) -> String {
 #[test]
 fn no_script_escapes_its_limits() {
     let hidden = |body: &str| format!("while true do pcall(function() {body} end) end");
-    let scripts = [
+    let slow = [
         "while true do end".to_owned(),
         hidden("while true do end"),
-        hidden("local s = 'x' while true do s = s .. s end"),
         "xpcall(function() while true do end end, function() while true do end end)".to_owned(),
-        "pcall(string.rep, 'x', 2^30) return 1".to_owned(),
-        "local t = {} for i = 1, 1e9 do t[i] = {} end".to_owned(),
         "string.find(('a'):rep(60), ('a*'):rep(30) .. 'b')".to_owned(),
         "('a'):rep(1e6):gsub('.-b', '')".to_owned(),
+    ];
+    let large = [
+        hidden("local s = 'x' while true do s = s .. s end"),
+        "pcall(string.rep, 'x', 2^30) return 1".to_owned(),
+        "local t = {} for i = 1, 1e9 do t[i] = {} end".to_owned(),
         "local t = {} for i = 1, 60 do t = {t, t} end return t".to_owned(),
         "local t = {} for i = 1, 60 do t = {t, t} end cjson.encode(t)".to_owned(),
         "local t = {} for i = 1, 100 do t[i] = t end cmsgpack.pack(t)".to_owned(),
@@ -92,8 +94,17 @@ fn no_script_escapes_its_limits() {
         "return ('x'):rep(9e6)".to_owned(),
         "local t = {} t[1] = t for i = 2, 1e6 do t[i] = 1 end return t".to_owned(),
     ];
-    for text in scripts {
+
+    // The slow scripts never end, so lower limits only save time.
+    let impatient = ScriptLimits {
+        instructions: 200_000,
+        ..ScriptLimits::SMALL
+    };
+    let slow = slow.map(|text| (text, impatient));
+    let large = large.map(|text| (text, ScriptLimits::SMALL));
+    for (text, limits) in slow.into_iter().chain(large) {
         let mut sandbox = Sandbox::new().unwrap();
+        sandbox.set_limits(limits, u64::MAX).unwrap();
         let result = run_in(&mut sandbox, &text);
         assert!(
             matches!(result, Err(Failure::Exceeded(_))),
@@ -116,9 +127,7 @@ fn a_script_gets_only_the_memory_that_is_free() {
         (u64::MAX, large, true),
     ] {
         let mut sandbox = Sandbox::new().unwrap();
-        sandbox
-            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, free)
-            .unwrap();
+        sandbox.set_limits(ScriptLimits::SMALL, free).unwrap();
         let expected = (!fits).then_some(Exceeded::FreeMemory.into());
         assert_eq!(run_in(&mut sandbox, text).err(), expected, "{free}");
     }
@@ -136,9 +145,7 @@ fn a_stack_that_cannot_grow_exceeds_the_memory() {
         "pcall(unpack, {}, 1, 7900)",
     ] {
         let mut sandbox = Sandbox::new().unwrap();
-        sandbox
-            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
-            .unwrap();
+        sandbox.set_limits(ScriptLimits::SMALL, 0).unwrap();
         let result = run_in(&mut sandbox, &format!("{fill} return select('#', {call})"));
         assert_eq!(result, Err(Exceeded::FreeMemory.into()), "{call}");
 
@@ -166,9 +173,7 @@ fn garbage_does_not_use_up_scarce_memory() {
     let large = format!("return #'{}'", "x".repeat(3 << 20));
     run_in(&mut sandbox, &large).unwrap();
     for round in 0..20 {
-        sandbox
-            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
-            .unwrap();
+        sandbox.set_limits(ScriptLimits::SMALL, 0).unwrap();
         let result = run_in(&mut sandbox, "for i = 1, 1e5 do local t = {} end");
         assert_eq!(result.err(), None, "round {round}");
     }
