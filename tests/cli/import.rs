@@ -183,7 +183,7 @@ async fn items_from_a_pipe_are_text_unless_they_are_raw() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs etcd"]
+#[ignore = "test-clients: needs etcd"]
 async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
     if Etcd::version().is_none() {
         return skip("this machine has no etcd and etcdctl");

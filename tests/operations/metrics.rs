@@ -123,7 +123,7 @@ async fn metrics_count_namespaces_and_their_content() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs promtool"]
+#[ignore = "test-clients: needs promtool"]
 async fn dashboard_and_alerts_use_only_metrics_that_exist() {
     let cluster = Cluster::start(&[]).await;
     let leader = cluster.leader().await;

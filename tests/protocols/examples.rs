@@ -162,7 +162,7 @@ async fn the_rust_example_works() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Python"]
+#[ignore = "test-clients: needs Python"]
 async fn the_python_example_works() {
     // These packages include requests.
     let packages = packages::python("protocols/http");
@@ -175,7 +175,7 @@ async fn the_python_example_works() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Node.js"]
+#[ignore = "test-clients: needs Node.js"]
 async fn the_javascript_example_works() {
     assert_works_over_http(|| script("node", "session.mjs")).await;
 }
@@ -186,7 +186,7 @@ async fn the_shell_example_works() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Go"]
+#[ignore = "test-clients: needs Go"]
 async fn the_go_example_works() {
     if let Err(error) = Command::new("go").arg("version").output() {
         return skip(format!("cannot run go: {error}"));

@@ -27,7 +27,7 @@ impl Drop for Server {
 }
 
 #[test]
-#[ignore = "test-all: needs Python"]
+#[ignore = "test-clients: needs Python"]
 fn the_kubernetes_manifest_is_valid() {
     run(Command::new("python3")
         .env("PYTHONPATH", packages::python("operations/packaging"))

@@ -115,7 +115,7 @@ impl Drop for Server {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Kubernetes"]
+#[ignore = "test-clients: needs Kubernetes"]
 async fn two_api_servers_share_a_cluster_whose_leaders_die() {
     let Some(programs) = packages::conda(
         "kubernetes",

@@ -73,7 +73,7 @@ async fn etcdctl_logs_in_with_a_password_or_a_certificate() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Node.js"]
+#[ignore = "test-clients: needs Node.js"]
 async fn a_library_for_node_works() {
     let (cluster, _) = start(&[]).await;
     let mut node = tokio::process::Command::new("node");
@@ -91,7 +91,7 @@ async fn a_library_for_node_works() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs etcd"]
+#[ignore = "test-clients: needs etcd"]
 async fn a_move_from_etcd_never_lowers_the_revision() {
     let etcd = Etcd::start(1).await;
     let old = Grpc::new(&etcd.addresses[0]);

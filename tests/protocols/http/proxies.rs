@@ -73,7 +73,7 @@ async fn assert_events_pass(proxy: &str) {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs nginx"]
+#[ignore = "test-clients: needs nginx"]
 async fn nginx_passes_requests_and_events() {
     let cluster = Cluster::single(&[]).await;
     let (_nginx, address) = nginx(&cluster, "http").await;
@@ -81,7 +81,7 @@ async fn nginx_passes_requests_and_events() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs nginx"]
+#[ignore = "test-clients: needs nginx"]
 async fn nginx_reaches_a_closed_cluster() {
     let cluster = closed::start(1, &["--tls-min-version", "1.2"]).await;
     let (_nginx, address) = nginx(&cluster, "https").await;
@@ -104,7 +104,7 @@ fn checks(socket: &Path) -> Option<Vec<String>> {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs HAProxy"]
+#[ignore = "test-clients: needs HAProxy"]
 async fn haproxy_uses_only_members_that_are_ready() {
     let program = Path::new("/usr/sbin/haproxy");
     if !program.exists() {

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use crate::harness::{cluster::Cluster, curl::curl, packages, seed};
 
 #[tokio::test]
-#[ignore = "test-all: needs Python"]
+#[ignore = "test-clients: needs Python"]
 async fn the_openapi_document_is_correct() {
     let cluster = Cluster::start(&[]).await;
     let installed = packages::python("protocols/http");

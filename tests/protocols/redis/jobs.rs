@@ -55,7 +55,7 @@ fn follow(mut command: Command) -> (Child, ChildStdin, watch::Receiver<Progress>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: needs Node.js"]
+#[ignore = "test-clients: needs Node.js"]
 async fn bullmq_finishes_every_job_while_leaders_are_killed() {
     let mut command = Command::from(program("jobs.mjs"));
     let mut cluster = Cluster::start(&[]).await;
@@ -116,7 +116,7 @@ async fn drain(name: &str, url: &str, mode: &str, jobs: usize) -> BTreeSet<usize
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Node.js, Ruby and PHP"]
+#[ignore = "test-clients: needs Node.js, Ruby and PHP"]
 async fn workers_finish_every_job_after_a_flush_and_its_undo() {
     const JOBS: usize = 50;
     let mut cluster = Cluster::start(&[]).await;
@@ -139,7 +139,7 @@ async fn workers_finish_every_job_after_a_flush_and_its_undo() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: needs Node.js and Ruby"]
+#[ignore = "test-clients: needs Node.js and Ruby"]
 async fn the_steps_of_the_guide_bring_a_flushed_backlog_back_while_the_queue_runs() {
     const BACKLOG: usize = 300;
     let cluster = Cluster::start(&[]).await;
@@ -215,7 +215,7 @@ async fn the_steps_of_the_guide_bring_a_flushed_backlog_back_while_the_queue_run
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Node.js, Ruby and PHP"]
+#[ignore = "test-clients: needs Node.js, Ruby and PHP"]
 async fn workers_drain_their_queues_at_a_quota_and_with_full_memory() {
     const JOBS: usize = 50;
     let programs = ["drain.mjs", "drain.rb", "drain.php"];

@@ -77,7 +77,7 @@ pub(crate) fn program(name: &str) -> Command {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Python and Node.js"]
+#[ignore = "test-clients: needs Python and Node.js"]
 async fn popular_libraries_work_with_every_member() {
     let cluster = Cluster::start(&[]).await;
     let programs = [
@@ -106,7 +106,6 @@ async fn popular_libraries_work_with_every_member() {
     let urls = |database: usize| {
         [0, 1, 2].map(|index| format!("redis://{}/{database}", cluster.address(index)))
     };
-    redis_rs(&urls(0)).expect("redis-rs works");
     let runs = (1..).zip(programs).map(async |(database, name)| {
         let mut command = tokio::process::Command::from(program(name));
         let running = command.args(urls(database)).kill_on_drop(true).output();
@@ -121,12 +120,14 @@ async fn popular_libraries_work_with_every_member() {
 }
 
 /// redis-rs: values that expire, pipelines, transactions, hashes and scans.
-fn redis_rs(urls: &[String]) -> RedisResult<()> {
-    let connect = |url: &String| ::redis::Client::open(&**url)?.get_connection();
-    let connections = urls.iter().map(connect).collect::<RedisResult<Vec<_>>>()?;
-    let Ok([mut one, mut two, mut three]) = <[_; 3]>::try_from(connections) else {
-        unreachable!("there are three members");
+#[tokio::test]
+async fn the_library_for_rust_works_with_every_member() -> RedisResult<()> {
+    let cluster = Cluster::start(&[]).await;
+    let connect = |index| {
+        ::redis::Client::open(format!("redis://{}/0", cluster.address(index)))?.get_connection()
     };
+    let (mut one, mut two, mut three) = (connect(0)?, connect(1)?, connect(2)?);
+
     let () = one.set_ex("greeting", "hello", 60)?;
     assert_eq!(two.get::<_, String>("greeting")?, "hello");
     assert!(three.ttl::<_, i64>("greeting")? > 0);

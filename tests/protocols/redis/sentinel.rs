@@ -86,7 +86,7 @@ async fn more_writes(writers: &mut [Writer]) {
 
 /// Stops one member and kills the others. So each client loses its member, and a leader is killed.
 #[tokio::test]
-#[ignore = "test-all: needs Python and Node.js"]
+#[ignore = "test-clients: needs Python and Node.js"]
 async fn clients_with_sentinels_survive_lost_members() {
     let mut cluster = Cluster::start(&[]).await;
     let mut writers = [
@@ -305,7 +305,7 @@ fn built_with_go_redis(name: &str, directory: &Path) -> Command {
 
 /// All clients run at once on one host. Each fails if a member reports another role than its Sentinel has named.
 #[tokio::test]
-#[ignore = "test-all: needs Ruby, PHP, Python, Node.js and Go"]
+#[ignore = "test-clients: needs Ruby, PHP, Python, Node.js and Go"]
 async fn writers_and_readers_on_one_host_find_their_roles() {
     let predis = packages::debian("php-predis");
     let directory = tempfile::tempdir().expect("directory");

@@ -80,7 +80,7 @@ fn unpack(archive: &Path, target: &Path) -> PathBuf {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Tcl and the source of Redis"]
+#[ignore = "test-clients: needs Tcl and the source of Redis"]
 async fn the_tests_of_redis_pass() {
     let values = ["type/string", "type/incr", "type/hash", "hyperloglog"];
     let others = [
@@ -96,7 +96,7 @@ async fn the_tests_of_redis_pass() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Tcl and the source of Redis"]
+#[ignore = "test-clients: needs Tcl and the source of Redis"]
 async fn the_tests_of_redis_for_collections_pass() {
     pass(
         &[
@@ -113,7 +113,7 @@ async fn the_tests_of_redis_for_collections_pass() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Tcl and the source of Redis"]
+#[ignore = "test-clients: needs Tcl and the source of Redis"]
 async fn the_tests_of_redis_for_groups_bits_and_sorting_pass() {
     pass(
         &["type/stream-cgroups", "bitops", "bitfield", "sort"],

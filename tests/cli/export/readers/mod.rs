@@ -42,7 +42,7 @@ fn read(reader: &str, file: &Path) -> BTreeMap<String, String> {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs Python, Node.js and systemd"]
+#[ignore = "test-clients: needs Python, Node.js and systemd"]
 async fn variables_arrive_unchanged() {
     let (cluster, raftctl, _) = single().await;
     let values = values().into_iter().enumerate();
