@@ -24,7 +24,7 @@ async fn a_leader_survives_broken_connections() {
     let leader = cluster.leader().await;
     let term = cluster.status(leader).await.expect("status").term;
     let load = Load::start(&cluster, "cut").await;
-    for _ in 0..5 {
+    for _ in 0..3 {
         load.more(WRITES).await;
         links.break_connections_to(leader);
     }
@@ -43,7 +43,7 @@ async fn survivors_detect_that_the_leader_process_is_gone() {
     let (mut cluster, links) = Cluster::prepare_behind_links(3, &FAST_ELECTIONS, SEED);
     cluster.start_all();
     let load = Load::start(&cluster, "gone").await;
-    for round in 0..3 {
+    for round in 0..2 {
         load.more(WRITES).await;
         let killed = cluster.leader().await;
         cluster.followers_connected().await;

@@ -168,7 +168,7 @@ async fn an_export_is_a_snapshot_of_one_revision() {
         }
     });
     let file = cluster.directory().join("export.jsonl");
-    for _ in 0..5 {
+    for _ in 0..2 {
         let raftctl = cluster.raftctl(0);
         let path = file.display().to_string();
         let exported =

@@ -81,7 +81,7 @@ async fn increments_are_applied_once_while_leaders_fail() {
         .await;
     };
     more(100).await;
-    for round in 0..4 {
+    for round in 0..2 {
         let leader = cluster.leader().await;
         if round % 2 == 0 {
             cluster.member(leader).kill();

@@ -155,7 +155,6 @@ async fn ids_are_never_reused() {
 
 simulated!(ids_are_never_reused);
 
-#[tokio::test]
 async fn leadership_can_be_transferred() {
     let mut cluster = Cluster::start(&[]).await;
     let index = cluster.add(&["--wait", "--learner"]);
@@ -201,3 +200,5 @@ async fn leadership_can_be_transferred() {
         "{refused:?}"
     );
 }
+
+simulated!(leadership_can_be_transferred);

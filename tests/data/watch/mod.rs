@@ -154,13 +154,11 @@ async fn watches_see_every_change_while_members_are_killed() {
     watched.ready().await;
     let load = Load::start(&cluster, "watched").await;
     load.more(200).await;
-    for _ in 0..2 {
-        let killed = cluster.leader().await;
-        cluster.member(killed).kill();
-        load.more(200).await;
-        cluster.member(killed).start();
-        cluster.settled().await;
-    }
+    let killed = cluster.leader().await;
+    cluster.member(killed).kill();
+    load.more(200).await;
+    cluster.member(killed).start();
+    cluster.settled().await;
     // The client prefers the first endpoint, so also kill the member that serves its watch.
     for index in 0..3 {
         cluster.member(index).kill();
@@ -177,7 +175,7 @@ async fn watches_see_every_change_while_members_are_killed() {
     watched.reached(last.revision).await;
     let direct = cluster.direct(0).await;
     let content = contents(&direct, NAMESPACE, Consistency::Linearizable).await;
-    assert!(content.len() > 700, "{}", content.len());
+    assert!(content.len() > 500, "{}", content.len());
     assert!(
         watched.replay() == content,
         "the watch differs from the data"

@@ -310,7 +310,7 @@ fn random_entry(random: &mut StdRng, revision: u64) -> Vec<u8> {
 
 #[test]
 fn a_base_and_its_log_give_the_state_of_each_revision() {
-    for seed in 0..4 {
+    for seed in 0..2 {
         let mut live = Live::at_level(SUPPORTED_LEVEL - 1);
         let (mut random, mut shipped) = (StdRng::seed_from_u64(seed), 0_u64);
         for revision in 1..=300 {

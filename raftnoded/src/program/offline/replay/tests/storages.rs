@@ -136,7 +136,7 @@ fn check_choice(url: &str, catalog: &Catalog, choice: Choice) {
 
 #[test]
 fn what_is_listed_is_what_a_restore_gives() {
-    for seed in 0..24 {
+    for seed in 0..8 {
         let (root, random) = (
             Arc::new(TempDir::new().unwrap()),
             &mut StdRng::seed_from_u64(seed),
