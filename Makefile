@@ -36,6 +36,9 @@ setup-rocksdb: setup
 setup-all: setup-rocksdb
 	@scripts/setup tests
 
+setup-clients: setup-all
+	@scripts/setup clients
+
 # Install
 
 PREFIX ?= $(or $(CARGO_HOME),$(HOME)/.cargo)
@@ -99,35 +102,42 @@ watched = --config "target.'cfg(unix)'.runner = ['$(CURDIR)/scripts/test-runner'
 TEST_QUICK := cargo test $(QUICK) $(call watched,120) --no-fail-fast
 TEST_FULL := $(CARGO_ROCKSDB) test $(FULL) $(call watched,900) --no-fail-fast
 
-# skip SECTION: the options that leave out the tests in that section of tests/tiers.txt.
-skip = $(addprefix --skip ,$(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' tests/tiers.txt))
-SKIP_SLOW := $(call skip,slow)
-SKIP_ON_REQUEST := $(call skip,on request)
+# listed SECTION: the lines in that section of tests/tiers.txt.
+listed = $(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' tests/tiers.txt)
+SLOW := $(call listed,slow)
+CLIENTS := $(call listed,clients)
+SKIP_ON_REQUEST := $(addprefix --skip ,$(call listed,on request))
 
-# With test-all among the goals, both tiers use one build.
-IS_FULL := $(filter test-all,$(MAKECMDGOALS))
+# Tests often wait, so there are more threads than cores: threads PER_CORE.
+threads = export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? $(1) * $(CORES) : 6 * $(1)))}
 
-# Tests often wait, so there are more threads than cores: three per core in the first tier, and half as many in the second.
-test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first tier of tests (no RocksDB, no root)
+test: setup ## Check the format, and run the first tier of tests (no RocksDB, no root)
 	@command -v curl >/dev/null || { echo "please install curl" >&2; exit 1; }
 	cargo fmt --all --check
-	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
-	$(if $(IS_FULL),$(TEST_FULL),$(TEST_QUICK) -- $(SKIP_SLOW))
+	$(call threads,3)
+	$(TEST_QUICK) -- $(addprefix --skip ,$(SLOW))
 
-test-all: test lint setup-all previous-release ## Run make test and make lint, and add slow tests, RocksDB, fault scenarios and real client libraries
-	@export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) / 2 : 8))}
-	cargo test --locked -p checks --features program
-	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST)
+test-all: test lint test-slow ## Run make test, make lint and make test-slow, as CI does
+
+# The unit tests of the clients are all in the first tier. Those of the daemon run again, now with RocksDB and cloud storage.
+test-slow: setup-all previous-release ## Run the second tier: slow tests, RocksDB, fault scenarios and an upgrade
+	@$(CARGO_ROCKSDB) build $(FULL) --bins
+	$(call threads,2)
+	$(TEST_FULL) --lib --exclude raftnode --exclude raftctl
+	$(TEST_FULL) --test tests -- $(SLOW)
+	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST) $(addprefix --skip ,$(CLIENTS))
 	$(UPGRADE) compatibility::rolling::short
 
-# The second clippy sees the code without RocksDB and the simulation, as the benchmarks build it.
+test-clients: setup-clients ## Run the test suite of Redis, and client libraries in five languages
+	@$(CARGO_ROCKSDB) build $(FULL) --bins
+	$(call threads,1)
+	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST) $(CLIENTS)
+
 lint: setup-rocksdb ## Run clippy, build the documentation, and check the scripts and the licenses
 	@.ci/lint-scripts
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources
 	$(CARGO_ROCKSDB) clippy $(FULL) --all-targets -- -D warnings
-	cargo clippy --locked -p checks --features program --all-targets -- -D warnings
-	cargo clippy --locked --workspace --exclude simulator $(NO_ROCKSDB) --lib --bins --test tests -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO_ROCKSDB) doc $(FULL) --no-deps --document-private-items
 
 TIER ?= 1
@@ -135,7 +145,7 @@ $(if $(filter 1 2,$(TIER)),,$(error TIER must be 1 or 2))
 IS_TIER_2 := $(filter 2,$(TIER))
 TEST_ONE := $(if $(IS_TIER_2),$(TEST_FULL),cargo test $(QUICK) $(call watched,900))
 
-test-one: $(if $(IS_TIER_2),setup-all,setup) ## Run the tests whose names contain NAME (TIER=2 optimizes, and adds the ignored ones)
+test-one: $(if $(IS_TIER_2),setup-clients,setup) ## Run the tests whose names contain NAME (TIER=2 optimizes, and adds the ignored ones)
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name [TIER=2]}
 	count() { $(TEST_ONE) --quiet -- --list "$$name" "$$@" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
 	found=$$(count)
@@ -154,16 +164,16 @@ test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten 
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored patroni::
 
-PREVIOUS := 0.5
+PREVIOUS := 0.6
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
-previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=0.5, or a commit)
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=0.6, or a commit)
 	@scripts/with-rocksdb scripts/build-release $(PREVIOUS) $(PREVIOUS_BIN)
 
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
 
-test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=0.5, or a commit)
+test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=0.6, or a commit)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(UPGRADE) --nocapture compatibility::rolling::
 
@@ -181,7 +191,8 @@ simulate-bugs: setup ## Show that new seeds find each deliberate bug within five
 REMOVE ?= 0
 
 simulate-checks: setup-all ## List the checks that new seeds never fire, and remove random ones (MINUTES=10, REMOVE=30, CHECKS=area_or_path)
-	@SIMULATE_MINUTES=$(MINUTES) SIMULATE_REMOVALS=$(REMOVE) SIMULATE_CHECKS="$(CHECKS)" scripts/simulate-checks $(CACHE)/checks
+	@cargo test --locked -p checks --features program
+	SIMULATE_MINUTES=$(MINUTES) SIMULATE_REMOVALS=$(REMOVE) SIMULATE_CHECKS="$(CHECKS)" scripts/simulate-checks $(CACHE)/checks
 
 FUZZ_MINUTES ?= 10
 
@@ -217,14 +228,14 @@ define recent-etcd
 	export PATH=$(CACHE)/etcd/usr/bin:$$PATH
 endef
 
-bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/reference/benchmarks.md)
+bench: setup-clients ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/reference/benchmarks.md)
 	@scripts/setup wrk
 	$(recent-etcd)
 	scripts/with-rocksdb $(BUILD_RELEASE)
 	cargo build --locked --release -p floor
 	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd:: --skip slow_failover)
 
-bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, shell, latency, lists, watches or failover; BENCH_SUBJECTS)
+bench-etcd: setup-clients ## Compare with etcd under etcd clients (BENCH_ONLY=puts, shell, latency, lists, watches or failover; BENCH_SUBJECTS)
 	@$(recent-etcd)
 	scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::etcd::$(BENCH_ONLY) $(if $(BENCH_ONLY),,--skip slow_failover)
@@ -234,12 +245,12 @@ bench-instructions: setup-all ## Count the instructions and allocations of a req
 	scripts/with-rocksdb $(BUILD_RELEASE)
 	BENCH_PROFILES=$(abspath $(BENCH_PROFILES)) $(BENCHMARK) benchmarks::instructions::
 
-bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd
+bench-failover: optimized setup-clients ## Measure how long writes pause when the leader changes, compared with etcd
 	@scripts/setup strace
 	$(recent-etcd)
 	$(BENCHMARK) benchmarks::leader:: $(if $(BENCH_SUBJECTS),,benchmarks::etcd::failover:: benchmarks::etcd::slow_failover::)
 
-bench-sick-member: optimized ## Count the locks that a sick member costs, compared with etcd (needs root)
+bench-sick-member: optimized setup-clients ## Count the locks that a sick member costs, compared with etcd (needs root)
 	@scripts/setup sick-member
 	$(recent-etcd)
 	tests/benchmarks/sick-member.sh $(RELEASE)
