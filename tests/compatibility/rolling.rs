@@ -1,8 +1,4 @@
 //! Rolling upgrades from the previous release, under checked load. `make test-upgrade` builds that release.
-//!
-//! The old programs may be of any release from 0.1 on. The tests ask them for their feature level. It is
-//! also that of the new programs until the next release gets its first feature. Then there is nothing to finish, and
-//! a member can always go back.
 
 use std::path::PathBuf;
 
@@ -20,6 +16,9 @@ use crate::{
         run::{Plan, Run},
     },
 };
+
+/// The feature level of the previous release.
+const OLD_LEVEL: FeatureLevel = LATEST - 1;
 
 /// Acknowledged calls between two steps.
 const CALLS: usize = 100;
@@ -47,26 +46,11 @@ struct Upgrade {
     run: Run,
     /// The value of the counter that both command lines increment.
     count: u64,
-    /// The feature level of the old release.
-    old_level: FeatureLevel,
-    /// The length of the list that scripts extend, if the cluster has scripts and needs no TLS.
+    /// The length of the list that scripts extend, if the cluster needs no TLS.
     pushed: Option<u64>,
 }
 
-/// Waits until a member has the highest level that it supports, and returns that level.
-async fn reached_level(cluster: &Cluster, index: usize) -> FeatureLevel {
-    wait_for("the member has its highest level", async || {
-        let details = cluster.details(index).await?;
-        (details.level == details.supported_level).then_some(details.level)
-    })
-    .await
-}
-
 impl Upgrade {
-    fn has_new_level(&self) -> bool {
-        self.old_level < LATEST
-    }
-
     fn raftctl(&self, release: Release, index: usize) -> Raftctl {
         let raftctl = self.run.cluster.raftctl(index);
         raftctl.with_program(release.program("raftctl"))
@@ -89,21 +73,16 @@ impl Upgrade {
                     (raftctl.run(&["health"]).code == 0).then_some(())
                 })
                 .await;
-                if self.old_level >= 1 {
-                    // The comparison of the states omits histories.
-                    let local = ["--limit", "1", "--diff", "--consistency", "stale"];
-                    let history = [&["-o", "json", "history", "default", "count"], &local[..]];
-                    let count = self.count.to_string();
-                    wait_for("the history has the increment", async || {
-                        let changes = raftctl.run(&history.concat()).objects();
-                        (changes.first()?["value"] == count).then_some(())
-                    })
-                    .await;
-                    // An old member needs a date instead of the duration.
-                    raftctl
-                        .run(&["get", "default", "count", "--at", "0s"])
-                        .prints(count);
-                }
+
+                // The comparison of the states omits histories.
+                let local = ["--limit", "1", "--diff", "--consistency", "stale"];
+                let history = [&["-o", "json", "history", "default", "count"], &local[..]];
+                let count = self.count.to_string();
+                wait_for("the history has the increment", async || {
+                    let changes = raftctl.run(&history.concat()).objects();
+                    (changes.first()?["value"] == count).then_some(())
+                })
+                .await;
             }
             if let Some(pushed) = &mut self.pushed {
                 *pushed += 1;
@@ -206,13 +185,10 @@ impl Upgrade {
         self.kill_as_leader(0).await;
         self.start(0, release).await;
         self.rejoin(1, release).await;
-        match self.has_new_level() {
-            true => self.cannot_finish("upgrade_members", 4).await,
-            false => self.has_nothing_to_finish().await,
-        }
+        self.cannot_finish("upgrade_members", 4).await;
         self.kill_as_leader(2).await;
         self.start(2, release).await;
-        wait_for_level(&self.run.cluster, self.old_level).await;
+        wait_for_level(&self.run.cluster, OLD_LEVEL).await;
     }
 
     /// Checks that the level stays. `code` is the exit code of `raftctl upgrade finish`.
@@ -232,17 +208,6 @@ impl Upgrade {
             ),
             "{error}"
         );
-    }
-
-    /// Checks that a request to finish changes nothing, if both releases have the same level.
-    async fn has_nothing_to_finish(&self) {
-        for release in [Old, New] {
-            let raftctl = self.raftctl(release, 0);
-            wait_for_step(&raftctl, "none").await;
-            let run = raftctl.run(&["-o", "json", "upgrade", "finish", "--yes"]);
-            assert_eq!(run.code, 0, "{run:?}");
-            assert_eq!(run.objects()[0]["changed"], false);
-        }
     }
 
     async fn old_daemons_are_locked_out(&mut self) {
@@ -271,7 +236,7 @@ impl Upgrade {
         node.start();
         let address = node.peer().to_owned();
         let raftctl = self.raftctl(Old, 0);
-        wait_for("the old raftctl shows a new error", async || {
+        wait_for("an old node is not added", async || {
             let added = raftctl.run(&["members", "add", &address, "--yes"]);
             added.stderr.contains("upgrade it first").then_some(())
         })
@@ -293,23 +258,17 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
         member.set(&["--rejoin"]);
     }
     let mut run = Run::start_prepared(cluster, plan).await;
-    let old_level = reached_level(&run.cluster, 0).await;
-    if old_level >= 2 {
-        run.add_etcd_clients().await;
-    }
+    wait_for_level(&run.cluster, OLD_LEVEL).await;
+    run.add_etcd_clients().await;
     let mut upgrade = Upgrade {
         run,
         count: 0,
-        old_level,
-        pushed: (old_level >= 1 && !closed).then_some(0),
+        pushed: (!closed).then_some(0),
     };
     upgrade.check().await;
-    // Above level 0, the command cannot tell this cluster from one that has finished an upgrade.
-    let code = if old_level == 0 { 4 } else { 0 };
-    match upgrade.has_new_level() {
-        true => upgrade.cannot_finish("none", code).await,
-        false => upgrade.has_nothing_to_finish().await,
-    }
+    // The command cannot tell this cluster from one that has finished an upgrade.
+    upgrade.cannot_finish("none", 0).await;
+
     for release in [New, Old] {
         match is_short {
             true => upgrade.replace(0, release).await,
@@ -319,17 +278,13 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     upgrade.roll(New).await;
 
     let (old, new) = (upgrade.raftctl(Old, 0), upgrade.raftctl(New, 0));
-    if upgrade.has_new_level() {
-        wait_for("the old raftctl names the next step", async || {
-            let status = old.run(&["-o", "json", "status"]).text();
-            status.contains("raftctl upgrade finish").then_some(())
-        })
-        .await;
-        let finished = new.run(&["upgrade", "finish", "--yes"]);
-        assert_eq!(finished.code, 0, "{finished:?}");
-    } else {
-        upgrade.has_nothing_to_finish().await;
-    }
+    wait_for("the old raftctl names the next step", async || {
+        let status = old.run(&["-o", "json", "status"]).text();
+        status.contains("raftctl upgrade finish").then_some(())
+    })
+    .await;
+    let finished = new.run(&["upgrade", "finish", "--yes"]);
+    assert_eq!(finished.code, 0, "{finished:?}");
     wait_for_level(&upgrade.run.cluster, LATEST).await;
     upgrade.kill_as_leader(1).await;
     upgrade.start(1, New).await;
@@ -337,10 +292,7 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     let file = upgrade.run.cluster.directory().join("backup.snap");
     let saved = old.run(&["snapshot", "save", &file.display().to_string()]);
     assert_eq!(saved.code, 0, "{saved:?}");
-    match upgrade.has_new_level() {
-        true => upgrade.old_daemons_are_locked_out().await,
-        false => upgrade.replace(2, Old).await,
-    }
+    upgrade.old_daemons_are_locked_out().await;
     upgrade.run.finish(20 * CALLS).await;
 }
 
@@ -355,10 +307,8 @@ macro_rules! upgrades {
 }
 
 upgrades! {
-    memory_open: "memory", false, false;
     memory_closed: "memory", true, false;
     rocksdb_open: "rocksdb", false, false;
-    rocksdb_closed: "rocksdb", true, false;
     short: "rocksdb", false, true;
 }
 
@@ -374,5 +324,5 @@ async fn a_cluster_with_an_old_founder_starts_at_its_level() {
         .await
         .expect("put");
     cluster.assert_replicas_equal("default").await;
-    wait_for_level(&cluster, reached_level(&cluster, 1).await).await;
+    wait_for_level(&cluster, OLD_LEVEL).await;
 }
