@@ -1,27 +1,23 @@
 //! Killed directories and backups open with all their content.
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    net::TcpListener,
-};
+use std::{collections::BTreeSet, fs};
 
 use common::{
     Error,
+    protocol::BASE_LEVEL,
     transport::Credentials,
-    types::{Change, Consistency, IncrementReply, Tag},
+    types::{Consistency, IncrementReply, Tag},
 };
-use flate2::read::GzDecoder;
-use fuzzing::released::{self, RELEASES};
+use fuzzing::released::{self, PREVIOUS, RELEASES};
 
 use super::{
     collections,
     content::{self, PARTS},
     history, level2, level3, level4,
-    setup::{Setup, client, connect, install_keys, token},
+    setup::{Setup, client, connect, install_keys, token, unpack},
 };
 use crate::{
-    compatibility::levels::LATEST,
+    compatibility::levels::wait_for_level,
     harness::cluster::{Cluster, Direct, Member, daemon, finish, wait_for},
 };
 
@@ -106,47 +102,54 @@ fn identity(member: &Member) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// Prepares members with their recorded directories. The lock must outlive them.
-async fn unpack(release: &str, setup: Setup<'_>) -> (TcpListener, Cluster) {
-    let (lock, cluster) = setup.prepare().await;
-    let file = File::open(released::path(release, &setup.fixture("killed.tar.gz")));
-    let mut archive = tar::Archive::new(GzDecoder::new(file.expect("fixture")));
-    archive.unpack(cluster.directory()).expect("directories");
-    if setup.closed {
-        install_keys(&cluster);
+/// Checks that the histories can revert what the release has done. Backups omit them.
+async fn check_undos(member: &Member, release: &str) {
+    let (client, level) = (client(member), released::level(release));
+    if level == 0 {
+        history::turn_on(&client).await;
     }
-    (lock, cluster)
+    if level >= 2 {
+        level2::undo_large_change(member).await;
+    }
+    if level >= 3 {
+        level3::undo_bit(&client).await;
+    }
+    if level >= 4 {
+        level4::undo_deletes(&client).await;
+    }
 }
 
-async fn killed_directories_open(store: &str) {
+async fn killed_directories_open(setup: Setup<'_>) {
     for release in RELEASES {
-        for closed in [false, true] {
-            let setup = Setup { store, closed };
-            let (_lock, mut cluster) = unpack(release, setup).await;
-            let mut known = identity(cluster.member(0));
-            cluster.start_all();
-            // This comes first, because the next check writes.
-            if released::level(release) >= 1 {
-                let member = &cluster.members()[0];
-                connect(member).await;
-                let dump = history::dump(&client(member)).await;
-                assert_recorded(release, &setup.fixture("history.jsonl"), member, &dump);
-            }
-            check_content(&cluster, release, setup).await;
-            if released::level(release) >= 2 {
-                level2::undo_large_change(&cluster.members()[0]).await;
-            }
-            if released::level(release) >= 3 {
-                level3::undo_bit(&client(&cluster.members()[0])).await;
-            }
-            if released::level(release) >= 4 {
-                level4::undo_deletes(&client(&cluster.members()[0])).await;
-            }
-            if closed {
-                check_tokens(cluster.address(0)).await;
-            }
+        let (_lock, mut cluster) = setup.prepare().await;
+        unpack(
+            release,
+            &setup.fixture("killed.tar.gz"),
+            cluster.directory(),
+        );
+        if setup.closed {
+            install_keys(&cluster);
+        }
+        let mut known = identity(cluster.member(0));
+        cluster.start_all();
 
-            // A member that stops writes the file again, with a field that a killed one lacks.
+        // The history comes first, because the next checks write.
+        let first = &cluster.members()[0];
+        connect(first).await;
+        if released::level(release) >= 1 {
+            let dump = history::dump(&client(first)).await;
+            assert_recorded(release, &setup.fixture("history.jsonl"), first, &dump);
+        }
+        check_content(&cluster, release, setup).await;
+        check_undos(first, release).await;
+        match setup.closed {
+            true => check_tokens(cluster.address(0)).await,
+            false => wait_for_level(&cluster, BASE_LEVEL).await,
+        }
+
+        // A rollback needs a file that the release can read. A member that stops writes it again, with fields that a
+        // killed one lacks.
+        if *release == PREVIOUS {
             let member = cluster.member(0);
             member.terminate();
             assert!(member.exited().await.success());
@@ -155,50 +158,19 @@ async fn killed_directories_open(store: &str) {
         }
     }
 }
-on_both_stores!(killed_directories_open);
 
-async fn upgraded_namespaces_have_no_history_until_it_is_turned_on(store: &str) {
+// These tests mostly wait for elections. Each has its own addresses, so they run at the same time.
+async fn directories_of_open_clusters(store: &str) {
     let closed = false;
-    let (_lock, mut cluster) = unpack("0.1", Setup { store, closed }).await;
-    cluster.start_all();
-    cluster.settled().await;
-    let client = cluster.client().await;
-    let space = client.namespace("default");
-    let turn_on = async || space.set_history(Change::Keep, Change::Keep).await;
-    let assert_no_history = async || {
-        let put = space.put("overwritten", "unrecorded").await.expect("put");
-        let past = space.get("overwritten").at(put.revision - 1).await;
-        assert!(matches!(past, Err(Error::NoHistory { .. })), "{past:?}");
-        let all = client.describe_histories(None, Consistency::Linearizable);
-        assert_eq!(all.await, Ok(Vec::new()));
-    };
-    client.create_namespace("before").await.expect("namespace");
-    assert_no_history().await;
-    let early = turn_on().await;
-    assert!(
-        matches!(early, Err(Error::UpgradeRequired { .. })),
-        "{early:?}"
-    );
-
-    wait_for("the upgrade is finished", async || {
-        client.finish_upgrade(LATEST).await.ok()
-    })
-    .await;
-    assert_no_history().await;
-    client.create_namespace("after").await.expect("namespace");
-    let new = client.namespace("after").describe_history().await;
-    assert!(matches!(new, Ok(Some(_))), "{new:?}");
-
-    turn_on().await.expect("history");
-    // An entry that the release wrote comes back.
-    let recorded = space.get("tail").await.expect("get").expect("key");
-    space.delete_prefix("").await.expect("delete");
-    space.undo_prefix("").await.expect("undo");
-    let restored = space.get("tail").await.expect("get").expect("key");
-    assert_eq!(restored.value, recorded.value);
-    cluster.assert_replicas_equal("default").await;
+    killed_directories_open(Setup { store, closed }).await;
 }
-on_both_stores!(upgraded_namespaces_have_no_history_until_it_is_turned_on);
+on_both_stores!(directories_of_open_clusters);
+
+async fn directories_of_closed_clusters(store: &str) {
+    let closed = true;
+    killed_directories_open(Setup { store, closed }).await;
+}
+on_both_stores!(directories_of_closed_clusters);
 
 /// Each backup is restored once: that of an open cluster to the other store.
 async fn backups_are_restored(store: &str) {

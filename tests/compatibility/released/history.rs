@@ -1,8 +1,8 @@
 //! The histories of the recorded clusters, from feature level 1 on. Backups omit them.
 
 use common::{
-    Client,
-    types::{Change, MAX_TTL},
+    Client, Error,
+    types::{Change, Consistency, MAX_TTL},
 };
 use serde_json::json;
 
@@ -43,4 +43,27 @@ pub(super) async fn dump(client: &Client) -> String {
         }
     }
     super::content::text(lines)
+}
+
+/// Checks that the namespaces of level 0 have no history until it is turned on, unlike a new one.
+pub(super) async fn turn_on(client: &Client) {
+    let all = client.describe_histories(None, Consistency::Linearizable);
+    assert_eq!(all.await, Ok(Vec::new()));
+    let space = client.namespace("default");
+    let put = space.put("overwritten", "unrecorded").await.expect("put");
+    let past = space.get("overwritten").at(put.revision - 1).await;
+    assert!(matches!(past, Err(Error::NoHistory { .. })), "{past:?}");
+
+    client.create_namespace("new").await.expect("namespace");
+    let new = client.namespace("new").describe_history().await;
+    assert!(matches!(new, Ok(Some(_))), "{new:?}");
+
+    // An entry that the release wrote comes back.
+    let turned_on = space.set_history(Change::Keep, Change::Keep).await;
+    turned_on.expect("history");
+    let recorded = space.get("tail").await.expect("get").expect("key");
+    space.delete_prefix("").await.expect("delete");
+    space.undo_prefix("").await.expect("undo");
+    let restored = space.get("tail").await.expect("get").expect("key");
+    assert_eq!(restored.value, recorded.value);
 }

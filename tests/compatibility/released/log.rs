@@ -1,7 +1,6 @@
 //! A recorded base and its log give the states that their cluster has had, from feature level 4 on.
 
 use std::{
-    fs::File,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -11,10 +10,10 @@ use common::{
     json::time,
     types::{Consistency, ListSchedules, Put, Retention, Run, ScheduleSettings, Step, Timing},
 };
-use flate2::read::GzDecoder;
 use fuzzing::released::{self, RELEASES};
 use tokio::time::sleep;
 
+use super::setup::unpack;
 use crate::harness::{
     cluster::{Cluster, daemon, finish, wait_for},
     resp,
@@ -145,12 +144,12 @@ pub(super) async fn fill(cluster: &mut Cluster, folder: &Path) -> Vec<State> {
 
 #[tokio::test]
 async fn a_base_and_its_log_are_replayed() {
-    let with_log = RELEASES.iter().filter(|it| released::level(it) >= 4);
+    let with_log = RELEASES
+        .iter()
+        .filter(|release| released::level(release) >= 4);
     for release in [FIRST].iter().chain(with_log) {
         let storage = tempfile::tempdir().expect("temporary directory");
-        let file = File::open(released::path(release, STORAGE)).expect("fixture");
-        let mut archive = tar::Archive::new(GzDecoder::new(file));
-        archive.unpack(storage.path()).expect("folder");
+        unpack(release, STORAGE, storage.path());
         let states = serde_json::from_str::<Vec<State>>(&released::read(release, STATES));
         for (choice, recorded) in states.expect("JSON") {
             let cluster = Cluster::prepare(1, &[]);

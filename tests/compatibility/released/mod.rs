@@ -13,3 +13,4 @@ mod log;
 mod messages;
 mod record;
 mod setup;
+mod unequal;

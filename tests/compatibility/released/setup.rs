@@ -3,7 +3,11 @@
 //! Members call the addresses in their directories. So each cluster has its own loopback address, and only one
 //! test at a time uses it. Memberships contain hashes of keys, so the private keys follow from fixed numbers.
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs::{self, File},
+    net::TcpListener,
+    path::Path,
+};
 
 use common::{
     Client, ClientConfig,
@@ -11,6 +15,8 @@ use common::{
     transport::Credentials,
     types::{Consistency, GetRevision},
 };
+use flate2::read::GzDecoder;
+use fuzzing::released;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, PKCS_ECDSA_P256_SHA256,
     PublicKeyData,
@@ -39,35 +45,7 @@ impl Setup<'_> {
 
     /// Prepares three members. The lock must outlive them.
     pub(super) async fn prepare(self) -> (TcpListener, Cluster) {
-        let mut cluster = Cluster::prepare(3, &[]);
-        let host = format!(
-            "127.74.{}.{}",
-            u8::from(self.closed),
-            1 + u8::from(self.store == "rocksdb")
-        );
-        let address = |number: u16| format!("{host}:{}", LOCK_PORT + number);
-        let lock = wait_for("the recorded addresses are free", async || {
-            let lock = TcpListener::bind(address(0)).ok()?;
-            (1..=6)
-                .all(|number| TcpListener::bind(address(number)).is_ok())
-                .then_some(lock)
-        })
-        .await;
-        let peers = [1, 2, 3]
-            .map(|id| format!("n{id}={}", address(3 + id)))
-            .join(",");
-        for (id, member) in (1..).zip(cluster.members_mut()) {
-            member.move_to(&address(id), &address(3 + id));
-            member.forget_settings();
-            member.set(&[
-                "--peers",
-                &peers,
-                "--store",
-                self.store,
-                "--log-segment",
-                "2MiB",
-            ]);
-        }
+        let (lock, mut cluster) = prepare_in_subnet(self.closed.into(), self.store).await;
         if self.closed {
             let file = cluster.directory().join("ca.key");
             fs::write(&file, authority()).expect("file");
@@ -77,6 +55,37 @@ impl Setup<'_> {
         }
         (lock, cluster)
     }
+}
+
+/// Prepares three open members on a host in `127.74.SUBNET.0/24`. The lock must outlive them.
+pub(super) async fn prepare_in_subnet(subnet: u8, store: &str) -> (TcpListener, Cluster) {
+    let mut cluster = Cluster::prepare(3, &[]);
+    let host = format!("127.74.{subnet}.{}", 1 + u8::from(store == "rocksdb"));
+    let address = |number: u16| format!("{host}:{}", LOCK_PORT + number);
+    let lock = wait_for("the recorded addresses are free", async || {
+        let lock = TcpListener::bind(address(0)).ok()?;
+        (1..=6)
+            .all(|number| TcpListener::bind(address(number)).is_ok())
+            .then_some(lock)
+    })
+    .await;
+
+    let peers = [1, 2, 3]
+        .map(|id| format!("n{id}={}", address(3 + id)))
+        .join(",");
+    for (id, member) in (1..).zip(cluster.members_mut()) {
+        member.move_to(&address(id), &address(3 + id));
+        member.forget_settings();
+        member.set(&["--peers", &peers, "--store", store, "--log-segment", "2MiB"]);
+    }
+    (lock, cluster)
+}
+
+/// Unpacks a recorded archive into a folder.
+pub(super) fn unpack(release: &str, name: &str, folder: &Path) {
+    let file = File::open(released::path(release, name)).expect("fixture");
+    let mut archive = tar::Archive::new(GzDecoder::new(file));
+    archive.unpack(folder).expect("archive");
 }
 
 /// Puts the private keys into the directories of a closed cluster.
@@ -92,7 +101,7 @@ pub(super) fn install_keys(cluster: &Cluster) {
 fn key(seed: u8) -> KeyPair {
     // PKCS #8 for P-256, up to the 32 bytes of the key.
     let header = "3041020100301306072a8648ce3d020106082a8648ce3d030107042730250201010420";
-    let der = [fuzzing::released::unhex(header), vec![seed; 32]].concat();
+    let der = [released::unhex(header), vec![seed; 32]].concat();
     KeyPair::from_pkcs8_der_and_sign_algo(&der.into(), &PKCS_ECDSA_P256_SHA256).expect("key")
 }
 

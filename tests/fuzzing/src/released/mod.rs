@@ -35,7 +35,10 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use variants::variants;
 
 /// The releases that have these fixtures, oldest first.
-pub const RELEASES: &[&str] = &["0.1", "0.2", "0.3", "0.4", "0.5"];
+pub const RELEASES: &[&str] = &["0.1", "0.2", "0.3", "0.4", "0.5", "0.6"];
+
+/// The latest release. It is the only one whose members and clients work with today's.
+pub const PREVIOUS: &str = RELEASES[RELEASES.len() - 1];
 
 /// Returns the feature level of a release. Each one adds a level.
 ///

@@ -18,7 +18,7 @@
 
 use std::{borrow::Cow, collections::BTreeSet, fs};
 
-use fuzzing::released::{self, RELEASES};
+use fuzzing::released::{self, PREVIOUS, RELEASES};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -263,7 +263,7 @@ fn replay(store: &Store, fixture: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_released_log_gives_the_same_bytes_on_every_engine() {
+fn a_released_log_gives_the_same_bytes() {
     for release in RELEASES {
         for log in logs(release) {
             let mut fixture = released::read(release, &log);
@@ -271,7 +271,13 @@ fn a_released_log_gives_the_same_bytes_on_every_engine() {
                 fixture = replay(&Store::new(TestEngine::memory()), &fixture).join("\n") + "\n";
                 fs::write(released::path(release, &log), &fixture).unwrap();
             }
-            for store in Store::on_every_engine() {
+
+            // The logs of one release are enough to compare the engines.
+            let stores = match *release == PREVIOUS {
+                true => Vec::from_iter(Store::on_every_engine()),
+                false => vec![Store::new(TestEngine::memory())],
+            };
+            for store in stores {
                 let lines = replay(&store, &fixture);
                 for (number, (line, recorded)) in (1..).zip(lines.iter().zip(fixture.lines())) {
                     assert_eq!(line, recorded, "{release}/{log}:{number}");
@@ -282,26 +288,22 @@ fn a_released_log_gives_the_same_bytes_on_every_engine() {
     }
 }
 
-/// A new level may change any command, so the logs of a release also have those of the earlier ones.
+/// A new level may change any command, so the logs of a release also have the commands of the earlier ones.
 #[test]
-fn the_logs_of_each_release_have_every_command() {
-    let mut variants = BTreeSet::new();
-    for release in RELEASES {
-        let requests = released::read(release, "bytes/data-request.txt");
-        let writes = requests
-            .lines()
-            .filter_map(|line| line.strip_prefix(r#"{"Write""#));
-        let words = writes.flat_map(|write| write.split('"'));
-        let names = words.filter(|word| word.starts_with(char::is_uppercase));
-        variants.extend(names.map(str::to_owned));
-        assert!(!variants.is_empty());
+fn the_logs_of_the_previous_release_have_every_command() {
+    let requests = released::read(PREVIOUS, "messages/data-request.txt");
+    let writes = requests
+        .lines()
+        .filter_map(|line| line.strip_prefix(r#"{"Write""#));
+    let words = writes.flat_map(|write| write.split('"'));
+    let variants = BTreeSet::from_iter(words.filter(|word| word.starts_with(char::is_uppercase)));
+    assert!(!variants.is_empty());
 
-        let read = |log: String| released::read(release, &log);
-        let text: String = logs(release).into_iter().map(read).collect();
-        let used: BTreeSet<_> = inputs(&text)
-            .flat_map(|(_, input)| input.split('"'))
-            .collect();
-        let missing = Vec::from_iter(variants.iter().filter(|it| !used.contains(it.as_str())));
-        assert!(missing.is_empty(), "no entry of {release} has {missing:?}");
-    }
+    let read = |log: String| released::read(PREVIOUS, &log);
+    let text: String = logs(PREVIOUS).into_iter().map(read).collect();
+    let used: BTreeSet<_> = inputs(&text)
+        .flat_map(|(_, input)| input.split('"'))
+        .collect();
+    let missing = Vec::from_iter(variants.difference(&used));
+    assert!(missing.is_empty(), "no entry has {missing:?}");
 }
