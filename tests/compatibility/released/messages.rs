@@ -1,4 +1,4 @@
-//! The frames between clients and members.
+//! The frames between clients and members, as the previous release sends and reads them.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use common::{
     transport::{Hello, HelloReply, MAX_REPLY_BYTES, MessageCodec, Wire},
     types::{ConnectedClient, Latencies, MemberDetails},
 };
-use fuzzing::released::{self, RELEASES, check_bytes};
+use fuzzing::released::{self, PREVIOUS, check_message};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tarpc::{ClientMessage, Request, Response, ServerError};
@@ -47,11 +47,10 @@ fn decode<M: Wire>(frame: &[u8]) -> io::Result<M> {
 }
 
 /// `None` stands for a cancellation.
-fn check_requests<T: Serialize + DeserializeOwned>(releases: &[&str], name: &str) {
+fn check_requests<T: Serialize + DeserializeOwned>(name: &str) {
     // Other timeouts would depend on the clock.
     let context = within(Duration::ZERO);
-    check_bytes(
-        releases,
+    check_message(
         name,
         || {
             variants::<T>()
@@ -83,11 +82,10 @@ fn check_requests<T: Serialize + DeserializeOwned>(releases: &[&str], name: &str
     );
 }
 
-fn check_responses<T: Serialize + DeserializeOwned>(releases: &[&str], name: &str) {
+fn check_responses<T: Serialize + DeserializeOwned>(name: &str) {
     // tarpc writes the kind as a signed number and reads it as an unsigned one. Only this kind, 0, survives.
     let error = ServerError::new(io::ErrorKind::NotFound, "failed".to_owned());
-    check_bytes(
-        releases,
+    check_message(
         name,
         || {
             variants::<T>()
@@ -114,47 +112,40 @@ fn check_responses<T: Serialize + DeserializeOwned>(releases: &[&str], name: &st
 
 #[test]
 fn handshakes_keep_their_bytes() {
-    check_bytes(RELEASES, "hello", variants::<Hello>, encode, decode);
-    check_bytes(
-        RELEASES,
-        "hello-reply",
-        variants::<HelloReply>,
-        encode,
-        decode,
-    );
+    check_message("hello", variants::<Hello>, encode, decode);
+    check_message("hello-reply", variants::<HelloReply>, encode, decode);
 }
 
 #[test]
 fn requests_keep_their_bytes() {
-    check_requests::<protocol::DataRequest>(RELEASES, "data-request");
-    check_requests::<protocol::ControlRequest>(RELEASES, "control-request");
+    check_requests::<protocol::DataRequest>("data-request");
+    check_requests::<protocol::ControlRequest>("control-request");
 }
 
 #[test]
 fn responses_keep_their_bytes() {
-    check_responses::<protocol::DataResponse>(RELEASES, "data-response");
-    check_responses::<protocol::ControlResponse>(RELEASES, "control-response");
+    check_responses::<protocol::DataResponse>("data-response");
+    check_responses::<protocol::ControlResponse>("control-response");
 }
 
 /// Checks a reply that travels as JSON: each recorded field keeps its name and its value.
 fn check_fields<T: Serialize + DeserializeOwned>(name: &str) {
-    let line = |value: T| json!(value).to_string();
-    released::record_additions(name, || variants().into_iter().map(line));
-    for (release, text) in released::read_all(name) {
-        for line in text.lines() {
-            let recorded: Value = serde_json::from_str(line).expect("JSON");
-            let read = json!(serde_json::from_str::<T>(line).expect(line));
-            for (field, value) in recorded.as_object().expect("object") {
-                assert_eq!(read[field], *value, "{field} in {release}/{name}");
-            }
+    let line = |value: T| format!("{}\n", json!(value));
+    released::record(name, || String::from_iter(variants().into_iter().map(line)));
+
+    for line in released::read(PREVIOUS, name).lines() {
+        let recorded: Value = serde_json::from_str(line).expect("JSON");
+        let read = json!(serde_json::from_str::<T>(line).expect(line));
+        for (field, value) in recorded.as_object().expect("object") {
+            assert_eq!(read[field], *value, "{field} in {name}");
         }
     }
 }
 
 #[test]
 fn replies_in_json_keep_their_fields() {
-    check_fields::<MemberDetails>("bytes/details.jsonl");
-    check_fields::<ConnectedClient>("bytes/clients.jsonl");
+    check_fields::<MemberDetails>("messages/details.jsonl");
+    check_fields::<ConnectedClient>("messages/clients.jsonl");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The directories and backups of each release, and the messages of the previous one.
 //!
-//! [`fuzzing::released`] describes how to record the fixtures.
+//! `docs/internals/compatibility.md` says how to record the fixtures.
 
 mod collections;
 mod content;

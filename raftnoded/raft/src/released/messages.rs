@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use bytes::BytesMut;
 use common::{token::KeyHash, transport::Wire};
-use fuzzing::released::{self, RELEASES, check_bytes, hex, unhex};
+use fuzzing::released::{self, PREVIOUS, RELEASES, check_message, hex};
 use openraft::raft::AppendEntriesRequest;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -32,23 +32,14 @@ fn encode(message: impl Wire) -> Vec<u8> {
 }
 
 fn check<M: Wire + Serialize + DeserializeOwned>(name: &str) {
-    check_bytes(RELEASES, name, variants, encode, M::read);
-}
-
-/// Checks the bytes of a value that has no JSON form.
-fn check_one(name: &str, bytes: &[u8]) {
-    released::record_additions(name, || [hex(bytes)]);
-    for (release, text) in released::read_all(name) {
-        assert_eq!(bytes, unhex(text.trim()), "{release}/{name}");
-    }
+    check_message(name, variants, encode, M::read);
 }
 
 #[test]
 fn handshakes_keep_their_bytes() {
     // The version in a hello depends on the release that has sent it, so encode the hello that was read.
     let read = Cell::new(None);
-    check_bytes(
-        RELEASES,
+    check_message(
         "peer-hello",
         variants,
         |request| encode(read.take().unwrap_or_else(|| Hello::new(request))),
@@ -82,7 +73,12 @@ fn append_requests_keep_their_bytes() {
         request: request.clone(),
         origin: None,
     });
-    check_one("bytes/peer-append.txt", &bytes);
+
+    // The request has no JSON form, so the fixture has only its bytes.
+    let name = "messages/peer-append.txt";
+    released::record(name, || hex(&bytes) + "\n");
+    assert_eq!(hex(&bytes), released::read(PREVIOUS, name).trim());
+
     let read = Append::read(&bytes).unwrap().request;
     let [read, request] =
         [read, request].map(|it| (it.vote, it.prev_log_id, it.entries, it.leader_commit));
@@ -96,6 +92,7 @@ fn the_applied_membership_keeps_its_bytes() {
         highest_id: 9,
     };
     let bytes = codec::encode_applied_members(&members);
-    check_one("bytes/applied-members.txt", &bytes);
+    let recorded = released::read(RELEASES[0], "bytes/applied-members.txt");
+    assert_eq!(hex(&bytes), recorded.trim());
     assert_eq!(codec::decode_applied_members(&bytes).unwrap(), members);
 }

@@ -274,7 +274,7 @@ fn a_released_log_gives_the_same_bytes() {
 
             // The logs of one release are enough to compare the engines.
             let stores = match *release == PREVIOUS {
-                true => Vec::from_iter(Store::on_every_engine()),
+                true => Store::on_every_engine(),
                 false => vec![Store::new(TestEngine::memory())],
             };
             for store in stores {
