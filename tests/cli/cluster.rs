@@ -262,17 +262,20 @@ async fn bench_fills_and_watches_the_requested_keys() {
     run("put bench k00000000007 v");
     // A stall may outlast a measurement, which then counts nothing.
     let unfilled = wait_for("a measured read", async || {
-        Some(bench("get --fill never")).filter(|it| it["get"]["operations"].as_u64() > Some(0))
+        Some(bench("get --fill never")).filter(|it| it["operations"].as_u64() > Some(0))
     })
     .await;
-    assert_eq!(unfilled["missing"], unfilled["get"]["operations"]);
+    assert_eq!(unfilled["missing"], unfilled["operations"]);
     for (fill, writes) in [("auto", 1), ("auto", 1), ("always", 2)] {
         assert_eq!(bench(&format!("get --fill {fill}"))["missing"], 0);
         assert_eq!(version(), writes, "{fill}");
     }
 
-    let events =
-        |keys| bench(&format!("put --watchers 1 --watch {keys}"))["watch"]["events"].as_u64();
+    let events = |keys| {
+        let report = bench(&format!("put --watchers 1 --watch {keys}"));
+        let mut lines = report["results"].as_array()?.iter();
+        lines.find(|line| line["operation"] == "watch")?["count"].as_u64()
+    };
     assert_eq!(events("other"), Some(0));
     wait_for("a measured event", async || {
         events("same").filter(|count| *count > 0)

@@ -1,6 +1,6 @@
 //! A member as a record, for `raftctl status` and the dashboard.
 
-use common::{json::MemberState, types::MemberStatus};
+use common::types::MemberStatus;
 use serde_json::json;
 
 use super::{CatchUp, Health, Kind, MemberReport, label, used_percent};
@@ -16,16 +16,6 @@ impl Health {
             Self::Unreachable | Self::ReadOnly => Tone::Bad,
             _ => Tone::Warning,
         }
-    }
-}
-
-impl From<CatchUp> for Value {
-    fn from(catch_up: CatchUp) -> Self {
-        let (by, done, total) = match catch_up {
-            CatchUp::Snapshot { bytes, total } => ("snapshot", bytes, total),
-            CatchUp::Entries { matched, of } => ("log", matched, Some(of)),
-        };
-        json!({ "by": by, "done": done, "total": total, "percent": catch_up.percent() }).into()
     }
 }
 
@@ -147,51 +137,5 @@ impl MemberReport {
             .json("alarms", status.map(|it| json!(it.alarms)))
             .json("notices", status.map(|it| json!(it.notices)))
             .json("formats", status.map(|it| json!(it.formats)))
-            .extend(self.older_fields())
-    }
-
-    /// Returns the JSON fields that programs for the prerelease read.
-    fn older_fields(&self) -> Record {
-        let record = Record::new()
-            .json("voter", json!(self.member.voter))
-            .nullable("error", self.answer.as_ref().err().map(ToString::to_string))
-            .nullable("catch_up", self.catch_up);
-        let Some(state) = self.status().map(MemberState::from) else {
-            return record;
-        };
-        let transfers = state.transfers.iter().map(|transfer| {
-            Record::new()
-                .json("direction", transfer.direction)
-                .json("peer", Value::Id(transfer.peer.0))
-                .json("bytes", transfer.bytes)
-                .nullable("total_bytes", transfer.total_bytes)
-        });
-        record
-            .nullable("leader", state.leader.map(|id| Value::Id(id.0)))
-            .json("lag", self.entries_behind)
-            .nullable("read_only", state.read_only)
-            .json("uptime_seconds", state.uptime_seconds)
-            .nullable("disk", state.disk.map(|disk| json!(disk)))
-            .nullable("since_quorum_ms", state.since_quorum_ms)
-            .nullable("since_leader_ms", state.since_leader_ms)
-            .json("transfers", transfers.collect::<Vec<_>>())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_is_in_bytes_of_a_snapshot_or_entries_of_the_log() {
-        let snapshot = CatchUp::Snapshot {
-            bytes: 7,
-            total: None,
-        };
-        let object = json!({ "by": "snapshot", "done": 7, "total": null, "percent": null });
-        assert_eq!(Value::from(snapshot), object.into());
-        let log = CatchUp::Entries { matched: 1, of: 4 };
-        let object = json!({ "by": "log", "done": 1, "total": 4, "percent": 25 });
-        assert_eq!(Value::from(log), object.into());
     }
 }

@@ -180,8 +180,7 @@ pub(crate) struct WatchArgs {
 }
 
 /// The keys of the watches.
-#[derive(Clone, Copy, Debug, ValueEnum, serde::Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, ValueEnum)]
 enum Watched {
     Same,
     Other,
@@ -189,8 +188,6 @@ enum Watched {
 
 /// The requests of the clients.
 struct Plan {
-    /// The name of the subcommand.
-    workload: &'static str,
     load: LoadArgs,
     reads_percent: u8,
     /// The number of writes in a transaction; 0 for single writes.
@@ -521,8 +518,8 @@ impl Measurements {
         let mut lines: Vec<Record> = results
             .map(|(operation, latencies)| line(operation, latencies.len(), Some(latencies)))
             .collect();
+        let total: u64 = self.results.values().map(Histogram::len).sum();
         if lines.len() > 1 {
-            let total = self.results.values().map(Histogram::len).sum();
             lines.push(line("total", total, None));
         }
 
@@ -540,51 +537,10 @@ impl Measurements {
             .json("keys", Value::Count(plan.load.keys))
             .json("duration_ms", Value::Millis(plan.load.duration))
             .field("results", lines)
+            .json("operations", Value::Count(total))
+            .json("per_second", Value::Decimal(plan.per_second(total)))
             .json("missing", Value::Count(self.missing))
             .json("errors", json!(self.errors))
-            .extend(self.older_fields(plan))
-    }
-
-    /// Returns the JSON fields that programs for the prerelease read.
-    fn older_fields(&self, plan: &Plan) -> Record {
-        let result = |operation: &str| {
-            let latencies = self.results.get(operation)?;
-            Some(json!({
-                "operations": latencies.len(),
-                "per_second": plan.per_second(latencies.len()),
-                "p50_us": latencies.value_at_quantile(0.5),
-                "p99_us": latencies.value_at_quantile(0.99),
-                "p999_us": latencies.value_at_quantile(0.999),
-                "max_us": latencies.max(),
-            }))
-        };
-
-        let watch = plan.watch.map(|watch| {
-            json!({
-                "watchers": watch.watchers,
-                "keys": watch.watched,
-                "events": self.changes,
-                "per_second": plan.per_second(self.changes),
-            })
-        });
-
-        let consistency = (plan.reads_percent > 0).then_some(match plan.consistency {
-            Consistency::Linearizable => "linearizable",
-            Consistency::Stale { .. } => "stale",
-        });
-        let total: u64 = self.results.values().map(Histogram::len).sum();
-
-        Record::new()
-            .json("workload", plan.workload)
-            .json("duration_seconds", json!(plan.load.duration.as_secs_f64()))
-            .nullable("consistency", consistency)
-            .json("operations", total)
-            .json("per_second", json!(plan.per_second(total)))
-            .nullable("put", result("put"))
-            .nullable("get", result("get"))
-            .json("txn", result("txn"))
-            .json("puts", (plan.ops > 0).then_some(u64::from(plan.ops)))
-            .json("watch", watch)
     }
 
     /// Returns lines about reads that found no key and about errors.
@@ -608,8 +564,7 @@ impl Measurements {
 
 impl Plan {
     fn new(command: &Command) -> Result<Self, Failure> {
-        let base = |workload, load: &LoadArgs, exactly_once| Self {
-            workload,
+        let base = |load: &LoadArgs, exactly_once| Self {
             load: load.clone(),
             reads_percent: 0,
             ops: 0,
@@ -622,13 +577,13 @@ impl Plan {
         Ok(match command {
             Command::Put { load, write, watch } => Self {
                 watch: (watch.watchers > 0).then_some(*watch),
-                ..base("put", load, write.exactly_once)
+                ..base(load, write.exactly_once)
             },
             Command::Get { load, read } => Self {
                 reads_percent: 100,
                 consistency: read.level.consistency()?,
                 fill: read.fill,
-                ..base("get", load, false)
+                ..base(load, false)
             },
             Command::Mixed {
                 load,
@@ -639,11 +594,11 @@ impl Plan {
                 reads_percent: *ratio,
                 consistency: read.level.consistency()?,
                 fill: read.fill,
-                ..base("mixed", load, write.exactly_once)
+                ..base(load, write.exactly_once)
             },
             Command::Txn { load, write, ops } => Self {
                 ops: *ops,
-                ..base("txn", load, write.exactly_once)
+                ..base(load, write.exactly_once)
             },
         })
     }
@@ -690,7 +645,6 @@ mod tests {
                 keys: 100_000,
                 namespace: "bench".to_owned(),
             },
-            workload: "mixed",
             exactly_once: false,
             fill: Fill::Auto,
             watch: None,
@@ -707,8 +661,8 @@ mod tests {
         let object = json!(record);
         assert_eq!(object["operations"], 2000);
         assert_eq!(object["per_second"], 400.0);
-        assert_eq!(object["get"]["per_second"], 200.0);
-        assert_eq!(object["put"]["max_us"], 15_007);
+        assert_eq!(object["results"][0]["per_second"], 200.0);
+        assert_eq!(object["results"][1]["max_us"], 15_007);
         assert_eq!(
             record.tables(Style::PLAIN),
             "\

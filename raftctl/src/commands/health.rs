@@ -130,7 +130,7 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
             Some(reasons).filter(|reasons| !reasons.is_empty()),
         )
         .extend(summary(cluster))
-        .json("problems", problems(cluster));
+        .json("problems", Vec::from_iter(cluster.problems().map(finding)));
     let color = output.style().color;
     output.print_as(&record, || {
         output.with_remedies(&health_text(cluster, color))
@@ -138,18 +138,14 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-/// Returns the findings that are not notices, as programs for the prerelease read them.
-fn problems(cluster: &Survey) -> Vec<Record> {
-    let record = |finding: Finding| {
-        Record::new()
-            .json("code", finding.problem.code.as_str())
-            .json("severity", finding.problem.severity.as_str())
-            .nullable("member", finding.member.map(Value::Id))
-            .json("message", finding.problem.message)
-            .nullable("hint", finding.problem.remedy)
-            .json("causes", json!(finding.causes))
-    };
-    cluster.problems().map(record).collect()
+fn finding(finding: Finding) -> Record {
+    Record::new()
+        .json("code", finding.problem.code.as_str())
+        .json("severity", finding.problem.severity.as_str())
+        .json("member", finding.member.map(Value::Id))
+        .json("message", finding.problem.message)
+        .json("hint", finding.problem.remedy)
+        .json("causes", json!(finding.causes))
 }
 
 /// Returns the health of the cluster: its name, its color, and the exit code.
@@ -231,15 +227,6 @@ pub(super) fn summary(cluster: &Survey) -> Record {
         "tolerates": cluster.counts().tolerates,
     });
 
-    let finding = |finding: Finding| {
-        Record::new()
-            .json("code", finding.problem.code.as_str())
-            .json("severity", finding.problem.severity.as_str())
-            .json("member", finding.member.map(Value::Id))
-            .json("message", finding.problem.message)
-            .json("hint", finding.problem.remedy)
-            .json("causes", json!(finding.causes))
-    };
     let findings = cluster.findings();
     let codes = BTreeSet::from_iter(findings.iter().flat_map(Finding::codes));
     let findings: Vec<Record> = findings.into_iter().map(finding).collect();

@@ -702,7 +702,7 @@ impl Changes<'_> {
             .field("tolerates", Value::Count(tolerates as u64))
             .json("action", action.verb)
             .json("changed", json!(action.changed))
-            .nullable("replaced", action.replaced.map(|old| Value::Id(old.id)))
+            .json("replaced", action.replaced.map(|old| Value::Id(old.id)))
             .json("took_ms", Value::Millis(action.began.elapsed()));
 
         let verb = match action.replaced {
@@ -816,6 +816,4 @@ fn member(seen: &MemberReport, cluster: &Survey) -> Record {
         .tone(seen.health.tone())
         .detail("caught_up_percent", percent)
         .detail("replaces", member.replaces.map(Value::Id))
-        .json("voter", json!(member.voter))
-        .nullable("catch_up", seen.catch_up)
 }

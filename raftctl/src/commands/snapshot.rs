@@ -308,6 +308,6 @@ async fn trigger(names: &[String], invocation: &Invocation) -> Result<(), Failur
                 reply.and_then(|reply| reply.purged).map(Value::Id),
             )
             .field("log_bytes", size_field(|reply| reply.log_bytes))
-            .nullable("reason", reason)
+            .json("reason", reason)
     })
 }

@@ -105,15 +105,6 @@ impl Record {
         self.add(name, value.into(), Visibility::Json)
     }
 
-    /// Adds a field that only JSON has, and that is null without a value. Programs for the prerelease expect
-    /// that. New fields use [`Record::json`].
-    pub(crate) fn nullable(self, name: &'static str, value: impl Into<Value>) -> Self {
-        match value.into() {
-            Value::None => self.json(name, serde_json::Value::Null),
-            value => self.json(name, value),
-        }
-    }
-
     fn add(mut self, name: &'static str, value: Value, visibility: Visibility) -> Self {
         self.fields.push(Field {
             name,
