@@ -21,6 +21,7 @@
 //!
 //! In a closed cluster, a connection starts with a TLS handshake; see [`Credentials`].
 
+mod address;
 mod codec;
 #[doc(hidden)]
 pub mod names;
@@ -42,6 +43,7 @@ use crate::{
     types::{Leader, Member, NodeId},
 };
 
+pub use address::HostPort;
 #[doc(hidden)]
 pub use codec::Appender;
 pub(crate) use codec::context_until;

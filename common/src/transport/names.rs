@@ -25,6 +25,8 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 
+use super::HostPort;
+
 /// How long a lookup may delay connections to a known host.
 const PATIENCE: Duration = Duration::from_millis(50);
 
@@ -162,8 +164,7 @@ fn split(address: &str) -> Option<(&str, u16)> {
     if address.parse::<SocketAddr>().is_ok() {
         return None;
     }
-    let (name, port) = address.rsplit_once(':')?;
-    Some((name, port.parse().ok()?))
+    HostPort::parse(address).map(|address| (address.host(), address.port))
 }
 
 impl Hosts {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use common::types::Member;
+use common::{transport::HostPort, types::Member};
 
 use super::{Invocation, token};
 use crate::{
@@ -209,7 +209,7 @@ fn addresses(member: &Member) -> Option<(SocketAddr, SocketAddr)> {
 fn ports(member: &Member) -> impl Iterator<Item = u16> {
     let both = [&member.client_address, &member.peer_address];
     both.into_iter()
-        .filter_map(|address| address.rsplit_once(':')?.1.parse().ok())
+        .filter_map(|address| Some(HostPort::parse(address)?.port))
 }
 
 fn can_bind(ip: IpAddr, port: u16) -> bool {

@@ -5,6 +5,7 @@ use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
 };
 
+use common::transport::HostPort;
 use raftnoded_base::process::failure::{Failure, PORT};
 
 use super::{Addresses, Options, check_address, invalid};
@@ -25,10 +26,7 @@ pub(super) fn derive_addresses(given: &mut Options, is_invited: bool) -> Result<
         let member = resolve("join", &members[0])?;
         given.listen = Some(SocketAddr::new(own_address(member), CLIENT_PORT).to_string());
     }
-    let beside = |address: &String| {
-        let (host, _) = address.rsplit_once(':')?;
-        Some(format!("{host}:{PEER_PORT}"))
-    };
+    let beside = |address: &String| Some(HostPort::parse(address)?.with_port(PEER_PORT));
     if given.peer_listen.is_none() {
         given.peer_listen = given.listen.as_ref().and_then(beside);
         if given.peer_advertise.is_none() {

@@ -6,7 +6,7 @@
 
 use raftnoded_base::process::failure::Failure;
 
-use super::{Options, Peers, check_address, check_name, invalid};
+use super::{Options, Peers, check_address, check_name, invalid, values::parse_address};
 
 /// The distance between the two ports of a member. It is large, because members on one machine usually
 /// have consecutive ports.
@@ -14,30 +14,24 @@ const PEER_PORT_OFFSET: u16 = 10_000;
 
 /// Returns the name of the member with this client address, such as `10.0.0.1-5000`.
 pub(super) fn name_of(address: &str) -> Result<String, String> {
-    let (host, port) = split(address)?;
-    let host = host.trim_matches(['[', ']']).replace(':', "_");
-    let name = format!("{host}-{port}");
+    let address = parse_address(address)?;
+    let name = format!("{}-{}", address.host().replace(':', "_"), address.port);
     check_name(&name)?;
     Ok(name)
 }
 
 /// Returns the peer address of the member with this client address.
 fn peer_address(address: &str) -> Result<String, String> {
-    let (host, port) = split(address)?;
-    match port.checked_add(PEER_PORT_OFFSET).filter(|_| port != 0) {
-        Some(port) => Ok(format!("{host}:{port}")),
+    let client = parse_address(address)?;
+    let port = client.port.checked_add(PEER_PORT_OFFSET);
+    match port.filter(|_| client.port != 0) {
+        Some(port) => Ok(client.with_port(port)),
         None => Err(format!(
             "the port of {address} must be between 1 and {}, because members use the port that is \
              {PEER_PORT_OFFSET} higher",
             u16::MAX - PEER_PORT_OFFSET
         )),
     }
-}
-
-fn split(address: &str) -> Result<(&str, u16), String> {
-    check_address(address)?;
-    let (host, port) = address.rsplit_once(':').unwrap_or_default();
-    Ok((host, port.parse().unwrap_or_default()))
 }
 
 /// Replaces `--ip` and a list without names by the settings that they stand for. `is_member` says whether

@@ -6,6 +6,7 @@ use std::{convert::Infallible, fmt, str::FromStr, time::Duration};
 use axum::http::{HeaderValue, uri::Authority};
 use bytesize::ByteSize;
 use clap::ValueEnum;
+use common::transport::HostPort;
 use serde::{Deserialize, Serialize, de};
 
 /// Whether writes are synced before they are acknowledged.
@@ -282,13 +283,10 @@ pub(super) fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
+pub(super) fn parse_address(address: &str) -> Result<HostPort<'_>, String> {
+    HostPort::parse(address).ok_or_else(|| format!("{address:?} is not of the form HOST:PORT"))
+}
+
 pub(crate) fn check_address(address: &str) -> Result<(), String> {
-    let port = address
-        .rsplit_once(':')
-        .filter(|(host, _)| !host.is_empty())
-        .and_then(|(_, port)| port.parse::<u16>().ok());
-    match port {
-        Some(_) => Ok(()),
-        None => Err(format!("{address:?} is not of the form HOST:PORT")),
-    }
+    parse_address(address).map(drop)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use common::transport::HostPort;
 use raftnoded_base::{
     limits::Scale,
     process::{
@@ -229,8 +230,10 @@ fn open_keys(
         (_, None) => Origin::New,
     };
     let addresses = [&ports.client_address, &ports.peer_address];
-    let split = addresses.into_iter().filter_map(|it| it.rsplit_once(':'));
-    let mut names = Vec::from_iter(split.map(|(host, _)| host.trim_matches(['[', ']']).to_owned()));
+    let parsed = addresses
+        .into_iter()
+        .filter_map(|address| HostPort::parse(address));
+    let mut names = Vec::from_iter(parsed.map(|address| address.host().to_owned()));
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     names.push(config::host_name());
     names.extend(config.tls_name.iter().flat_map(|given| given.0.clone()));

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use common::transport::HostPort;
 use raftnoded_base::process::{
     failure::{DATA, Failure, PORT},
     shell,
@@ -183,8 +184,8 @@ impl<'a> Collision<'a> {
                 "peer-listen" => ("peer-advertise", &config.peer_advertise),
                 _ => continue,
             };
-            if let Some((host, _)) = advertised.as_ref().and_then(|it| it.rsplit_once(':')) {
-                options.push(shell::flag(setting, &format!("{host}:{}", free.port())));
+            if let Some(address) = advertised.as_deref().and_then(HostPort::parse) {
+                options.push(shell::flag(setting, &address.with_port(free.port())));
             }
         }
 

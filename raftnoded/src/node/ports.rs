@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr};
 
+use common::transport::HostPort;
 use raftnoded_base::process::failure::{Failure, PORT};
 use tokio::net::TcpListener;
 
@@ -50,8 +51,8 @@ impl Ports {
         let (listener, _) = self.special.iter().find(|it| it.1 == Protocol::Redis)?;
         let own = listener.local_addr().ok()?;
         let shares_host = own.ip().is_unspecified() || own.ip() == listen.ip();
-        Some(match self.client_address.rsplit_once(':') {
-            Some((host, _)) if shares_host => format!("{host}:{}", own.port()),
+        Some(match HostPort::parse(&self.client_address) {
+            Some(client) if shares_host => client.with_port(own.port()),
             _ => own.to_string(),
         })
     }

@@ -30,7 +30,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{protocol::Message, types::NodeId};
+use common::{protocol::Message, transport::HostPort, types::NodeId};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -148,9 +148,8 @@ impl Addresses {
         };
 
         // Redis clients expect an IPv6 host without its brackets.
-        let (host, port) = address.rsplit_once(':')?;
-        let host = host.trim_matches(['[', ']']);
-        Some([host.to_owned(), port.to_owned()])
+        let address = HostPort::parse(address)?;
+        Some([address.host().to_owned(), address.port.to_string()])
     }
 }
 
@@ -235,10 +234,9 @@ impl Asker<'_> {
     /// Returns whether the client has connected to the port of `--redis-listen`.
     fn is_on_redis_port(&self) -> bool {
         let redis_address = self.service.node().redis_address.as_deref();
-        let redis_port = redis_address.and_then(|address| {
-            let (_, port) = address.rsplit_once(':')?;
-            port.parse::<u16>().ok()
-        });
+        let redis_port = redis_address
+            .and_then(HostPort::parse)
+            .map(|address| address.port);
 
         let connected_to = self.origin.member;
         connected_to.is_some_and(|address| Some(address.port()) == redis_port)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use common::{
     protocol::{CacheInfo, EvictionPolicy, Notified, SetNotifications},
+    transport::HostPort,
     types::NamespaceInfo,
 };
 
@@ -190,11 +191,7 @@ pub(in crate::server::redis) fn info(
     let service = &session.gateway.service;
     let summary = service.summary(&session.settings.namespace)?;
 
-    let port = service
-        .client_address()
-        .rsplit(':')
-        .next()
-        .unwrap_or_default();
+    let port = HostPort::parse(service.client_address()).map_or(0, |address| address.port);
     let status = service.status();
     let mode = match session.role.is_sentinel() {
         true => "sentinel",
