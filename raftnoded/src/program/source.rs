@@ -1,10 +1,6 @@
 //! The arguments that name the backup for `restore` and `extract`.
 
-use std::{
-    fmt::Write as _,
-    path::Path,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::{fmt::Write as _, path::Path, time::Duration};
 
 use bytesize::ByteSize;
 use clap::Args;
@@ -187,21 +183,11 @@ fn parse_limit(text: &str) -> Result<Limit, String> {
     if let Ok(revision) = text.parse() {
         return Ok(Limit::Revision(revision));
     }
-    if let Ok(Moment::Date(date)) = parse_past(text) {
-        return Ok(Limit::Date(date));
-    }
-    // Earlier releases have accepted all that this parser does.
-    let full = match text.len() {
-        10 => format!("{text}T00:00:00"),
-        _ => text.to_owned(),
-    };
-    let date = humantime::parse_rfc3339_weak(&full);
-    let since = date
-        .ok()
-        .and_then(|date| date.duration_since(UNIX_EPOCH).ok());
-    let millis = since.and_then(|since| u64::try_from(since.as_millis()).ok());
     let expected = "not a time, such as 2026-01-31T12:00:00 in UTC or 2026-01-31T21:00:00+09:00, and not a revision";
-    millis.map(Limit::Date).ok_or_else(|| expected.to_owned())
+    match parse_past(text) {
+        Ok(Moment::Date(date)) => Ok(Limit::Date(date)),
+        _ => Err(expected.to_owned()),
+    }
 }
 
 #[cfg(test)]
