@@ -250,14 +250,7 @@ impl Peer {
             .certificates
             .iter()
             .find(|certificate| key_of(certificate) == Some(ca))?;
-        // Lines have 64 characters (RFC 7468, section 2).
-        let lines: String = certificate
-            .chunks(48)
-            .map(|line| BASE64.encode(line) + "\n")
-            .collect();
-        Some(format!(
-            "-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n"
-        ))
+        Some(certificate_pem(certificate))
     }
 
     /// Returns whether the CA with this key has signed its certificate.
@@ -286,6 +279,14 @@ impl Peer {
         };
         ParsedCertificate::try_from(own).is_ok_and(|own| verify_server_name(&own, &name).is_ok())
     }
+}
+
+/// Encodes a certificate as PEM.
+pub fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
+    // Lines have 64 characters (RFC 7468, section 2).
+    let lines = certificate.chunks(48);
+    let lines: String = lines.map(|line| BASE64.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
 /// Returns the hash of the public key in a certificate, if it can be read.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use common::{
     token::KeyHash,
-    transport::{MEMBER_NAME, key_of},
+    transport::{MEMBER_NAME, certificate_pem, key_of},
 };
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -129,7 +129,7 @@ impl Authority {
 
     /// Returns the certificates as PEM, for clients.
     pub fn certificates(&self) -> String {
-        self.chain.iter().map(pem::encode).collect()
+        self.chain.iter().map(certificate_pem).collect()
     }
 
     /// Returns when the certificates are valid.
