@@ -174,7 +174,7 @@ fn parse_id(text: &[u8]) -> Option<ScriptId> {
 }
 
 fn hex(id: ScriptId) -> String {
-    id.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(&id)
 }
 
 /// Compiles a script, and stores it unless the cluster has it.
