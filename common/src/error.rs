@@ -132,16 +132,16 @@ pub enum Error {
         /// The maximum that the request accepts.
         max_age: Duration,
     },
-    /// The request exceeds a size limit. Nothing was changed.
-    #[error("{what} of {size} bytes exceeds the limit of {limit} bytes ({setting})")]
+    /// The request exceeds a limit. Nothing was changed.
+    #[error("{}", exceeded(.what, *.size, *.limit, .setting))]
     TooLarge {
         /// The oversized part, such as "value".
         what: String,
-        /// Its size in bytes.
+        /// Its size in bytes, or 0 if the limit counts something else, such as keys or time.
         size: u64,
         /// The limit in bytes.
         limit: u64,
-        /// The server setting for the limit, or "fixed".
+        /// The server setting for the limit, or "fixed". If `size` is 0, it is the whole message.
         setting: String,
     },
     /// The request is not valid.
@@ -396,7 +396,13 @@ impl fmt::Display for ErrorCode {
 }
 
 impl Error {
-    /// Creates [`Error::TooLarge`].
+    /// The `setting` of an [`Error::TooLarge`] whose limit follows from the maximum size of a value.
+    pub const MAX_VALUE_SETTING: &str = "--max-value-bytes";
+
+    /// The `what` of an [`Error::TooLarge`] that concerns the reply instead of the request.
+    pub const REPLY: &str = "reply";
+
+    /// Creates [`Error::TooLarge`] for a limit in bytes.
     pub fn too_large(what: &str, size: usize, limit: usize, setting: &str) -> Self {
         Self::TooLarge {
             what: what.to_owned(),
@@ -404,6 +410,11 @@ impl Error {
             limit: limit as u64,
             setting: setting.to_owned(),
         }
+    }
+
+    /// Creates [`Error::TooLarge`] for any other limit. The message names the limit, and says what to do.
+    pub fn over_limit(message: impl Into<String>) -> Self {
+        Self::too_large("request", 0, 0, &message.into())
     }
 
     /// Creates [`Error::NotErased`] for the members that have not finished.
@@ -509,6 +520,13 @@ pub fn format_duration(duration: Duration) -> String {
     format!("{:?}", Duration::from_millis(milliseconds / unit * unit))
 }
 
+fn exceeded(what: &str, size: u64, limit: u64, setting: &str) -> String {
+    match size {
+        0 => setting.to_owned(),
+        _ => format!("{what} of {size} bytes exceeds the limit of {limit} bytes ({setting})"),
+    }
+}
+
 fn moment(moment: Moment) -> String {
     match moment {
         Moment::Revision(revision) => format!("revision {revision}"),
@@ -535,5 +553,23 @@ fn leader_suffix(leader: Option<&Leader>) -> String {
     match leader {
         Some(leader) => format!("; {} at {} is", leader.name, leader.address),
         None => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_of_bytes_and_of_counts_have_one_code() {
+        let bytes = Error::too_large("key", 5, 4, "fixed");
+        let count = Error::over_limit("a page has at most 4 keys");
+
+        assert_eq!([bytes.code(), count.code()], [ErrorCode::TooLarge; 2]);
+        assert_eq!(
+            bytes.to_string(),
+            "key of 5 bytes exceeds the limit of 4 bytes (fixed)"
+        );
+        assert_eq!(count.to_string(), "a page has at most 4 keys");
     }
 }

@@ -8,7 +8,10 @@ use std::{
 
 use ::redis::Cmd;
 use bytes::Bytes;
-use common::types::{Delete, Get, Operation, Put, Txn};
+use common::{
+    ErrorCode,
+    types::{Delete, Get, Operation, Put, Txn},
+};
 use hyper::Method;
 
 use crate::harness::{
@@ -258,7 +261,10 @@ async fn refusal(cluster: &Cluster, request: Request) -> Option<String> {
                 ..Txn::default()
             };
             let written = cluster.client().await.write(txn).await;
-            return written.err().map(|error| error.to_string());
+            return written.err().map(|error| {
+                assert_eq!(error.code(), ErrorCode::TooLarge, "{error}");
+                error.to_string()
+            });
         }
         Request::Get(path) => (Method::GET, path, Bytes::new()),
         Request::Post(path, body) => (Method::POST, path.to_owned(), body.into()),

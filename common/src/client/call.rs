@@ -376,7 +376,9 @@ fn unsendable(error: &(dyn std::error::Error + 'static)) -> Error {
 
     match oversized {
         // The server derives the limit from this setting.
-        Some(found) => Error::too_large("request", found.size, found.limit, "--max-value-bytes"),
+        Some(found) => {
+            Error::too_large("request", found.size, found.limit, Error::MAX_VALUE_SETTING)
+        }
         None => Error::Invalid {
             message: format!("the request cannot be encoded: {error}"),
         },

@@ -64,8 +64,8 @@ impl BloomFilter {
     /// items. When it is full, it grows by `expansion`, or takes no more items if that is 0.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the capacity is 0, the filter would exceed [`MAX_BLOOM_BYTES`], or the error
-    /// rate is not between 0 and 1.
+    /// [`Error::Invalid`] if the capacity is 0, or the error rate is not between 0 and 1. [`Error::TooLarge`] if the
+    /// filter would exceed [`MAX_BLOOM_BYTES`].
     pub fn new(capacity: u64, error_rate: f64, expansion: u32) -> Result<Self, Error> {
         let invalid = |message: String| Error::Invalid { message };
         if !(error_rate > 0.0 && error_rate < 1.0) {
@@ -81,7 +81,7 @@ impl BloomFilter {
         let layer = BloomLayer::new(capacity, bits + u8::from(expansion > 0));
         let layer = layer.ok_or_else(|| {
             let limit = MAX_BLOOM_BYTES >> 20;
-            invalid(format!(
+            Error::over_limit(format!(
                 "a Bloom filter has at most {limit} MiB; reduce the capacity"
             ))
         })?;

@@ -1,6 +1,6 @@
 //! What to do after each error of the cluster. A suggested command never destroys data.
 
-use common::{Error, Rejection, compat};
+use common::{Error, Rejection, compat, types::Quota};
 
 use super::{
     Hint, command,
@@ -38,7 +38,7 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
         Error::TooStale { .. } => {
             "raise --max-age, ask another member with --endpoints, or omit --consistency stale".into()
         }
-        Error::TooLarge { setting, .. } if setting.starts_with("--") => {
+        Error::TooLarge { setting, .. } if setting == Error::MAX_VALUE_SETTING => {
             format!("raise {setting} of raftnoded on every member, or use a smaller value").into()
         }
         Error::Internal { .. } => "the log of the member has details".into(),
@@ -175,7 +175,7 @@ fn of_rejection(rejection: &Rejection) -> Option<Hint> {
             namespace, quota, ..
         } => {
             let (name, setting) = (name(namespace), quota.setting());
-            let unit = if setting == "max-keys" { "N" } else { "SIZE" };
+            let unit = if *quota == Quota::Keys { "N" } else { "SIZE" };
             hint![
                 command(format!("ns set {name} --{setting} {unit}")),
                 " raises the limit"

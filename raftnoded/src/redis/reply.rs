@@ -34,6 +34,8 @@ pub(crate) enum Reply {
     Several(Vec<Reply>),
     /// A code in capital letters, then a message.
     Error(String),
+    /// An error for a limit that Redis lacks. No program expects it, so it fails a whole script or transaction.
+    Limit(String),
 }
 
 impl Reply {
@@ -43,41 +45,49 @@ impl Reply {
         Self::Error(format!("ERR {message}"))
     }
 
+    pub(crate) fn limit(message: impl std::fmt::Display) -> Self {
+        Self::Limit(format!("ERR {message}"))
+    }
+
     pub(crate) fn too_large() -> Self {
-        Self::Error(TOO_LARGE.to_owned())
+        Self::limit("the reply is too large; read fewer keys")
     }
 
     pub(crate) fn too_many() -> Self {
-        Self::Error(TOO_MANY.to_owned())
+        Self::limit(
+            "the command needs too many elements, and changed nothing; use a smaller range or count, or scan",
+        )
     }
 
     pub(crate) fn too_long() -> Self {
-        Self::Error(TOO_LONG.to_owned())
+        Self::limit(
+            "the value is too long for one reply; read up to 32 MiB at a time with GETRANGE",
+        )
     }
 
     pub(crate) fn too_many_bits() -> Self {
-        Self::Error(TOO_MANY_BITS.to_owned())
+        Self::limit(
+            "the command needs too many bits, and changed nothing; use fewer sources, or split the bitmap over several keys",
+        )
     }
 
     pub(crate) fn too_slow() -> Self {
-        Self::Error(TOO_SLOW.to_owned())
+        Self::limit("the pattern takes too long to match; use a shorter one")
     }
 
-    /// Returns whether this is one of the five errors above, or the limit of a Bloom filter. Redis lacks them,
-    /// so no program expects them.
     pub(crate) fn is_limit(&self) -> bool {
-        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_LONG, TOO_MANY_BITS, TOO_SLOW].contains(&message.as_str())
-            || message.starts_with(TOO_LARGE_FILTER))
+        matches!(self, Self::Limit(_))
     }
 
-    /// Returns whether this error says that there is no room.
+    /// Returns whether this error has the code for a lack of room.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Error(message) if message.starts_with("OOM "))
             || matches!(self, Self::Encoded(reply) if reply.starts_with(b"-OOM "))
     }
 
+    /// Returns whether this error has the code for a key of another type.
     pub(crate) fn is_wrong_type(&self) -> bool {
-        matches!(self, Self::Error(message) if message == WRONG_TYPE)
+        matches!(self, Self::Error(message) if message.starts_with("WRONGTYPE "))
     }
 
     pub(crate) fn forgotten() -> Self {
@@ -101,7 +111,7 @@ impl Reply {
         let content = match self {
             Self::Text(_) | Self::Integer(_) | Self::Double(_) | Self::Null | Self::NullArray => 0,
             Self::Bytes(bytes) | Self::Encoded(bytes) => bytes.len(),
-            Self::Error(message) => message.len(),
+            Self::Error(message) | Self::Limit(message) => message.len(),
             Self::Array(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
                 items.iter().map(Self::size).sum()
             }
@@ -118,7 +128,9 @@ impl Reply {
     pub(crate) fn write(self, out: &mut BytesMut, version: Version, rest: &mut Vec<Self>) {
         match self {
             Self::Text(text) => line(out, b'+', text),
-            Self::Error(message) => line(out, b'-', &message.replace(['\r', '\n'], " ")),
+            Self::Error(message) | Self::Limit(message) => {
+                line(out, b'-', &message.replace(['\r', '\n'], " "))
+            }
             Self::Integer(number) => head(out, b':', number),
             Self::Bytes(bytes) => Self::write_bytes(out, &bytes),
 
@@ -280,19 +292,6 @@ impl From<Fault> for Reply {
         })
     }
 }
-
-const TOO_LARGE: &str = "ERR the reply is too large; read fewer keys";
-
-const TOO_MANY: &str = "ERR the command needs too many elements, and changed nothing; use a smaller range or count, or scan";
-
-const TOO_LONG: &str =
-    "ERR the value is too long for one reply; read up to 32 MiB at a time with GETRANGE";
-
-const TOO_MANY_BITS: &str = "ERR the command needs too many bits, and changed nothing; use fewer sources, or split the bitmap over several keys";
-
-const TOO_SLOW: &str = "ERR the pattern takes too long to match; use a shorter one";
-
-const TOO_LARGE_FILTER: &str = "ERR a Bloom filter has at most";
 
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";

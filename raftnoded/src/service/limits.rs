@@ -59,7 +59,12 @@ pub(super) fn invalid(message: impl Into<String>) -> Error {
 /// Checks a size against a limit that follows from `--max-value-bytes`.
 pub(super) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), Error> {
     if bytes > limit {
-        return Err(Error::too_large(what, bytes, limit, "--max-value-bytes"));
+        return Err(Error::too_large(
+            what,
+            bytes,
+            limit,
+            Error::MAX_VALUE_SETTING,
+        ));
     }
     Ok(())
 }

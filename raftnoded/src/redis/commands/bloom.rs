@@ -62,6 +62,7 @@ pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let filter = BloomFilter::new(capacity, error_rate, expansion.unwrap_or(2));
     let filter = filter.map_err(|error| match error {
         Error::Invalid { message } => Reply::error(message),
+        Error::TooLarge { .. } => Reply::limit(error),
         error => Reply::from(&error),
     })?;
 

@@ -133,7 +133,7 @@ impl Steps {
                 "command",
                 written,
                 limit,
-                "--max-value-bytes",
+                Error::MAX_VALUE_SETTING,
             )),
             false => Ok(()),
         }

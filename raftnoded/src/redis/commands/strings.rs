@@ -280,7 +280,7 @@ pub(crate) fn msetnx(
     // Each pair is a comparison and an operation, which count 64 bytes each.
     let (size, limit) = (request.len() * 64, limits.max_request());
     if size > limit {
-        let error = Error::too_large("command", size, limit, "--max-value-bytes");
+        let error = Error::too_large("command", size, limit, Error::MAX_VALUE_SETTING);
         return Err(Reply::from(&error));
     }
     let pairs = pairs(namespace, request, "msetnx")?;

@@ -141,9 +141,7 @@ impl Interpreter for Request {
         });
         match result {
             Ok(reply) | Err(Failure::Error(reply)) => Ok(reply.encode(version)),
-            Err(Failure::Exceeded(limit)) => Err(Error::Invalid {
-                message: limit.to_string(),
-            }),
+            Err(Failure::Exceeded(limit)) => Err(Error::over_limit(limit.to_string())),
         }
     }
 
@@ -254,8 +252,11 @@ impl Request {
         let encoded = reply
             .filter(|it| it.size() < 8 * limit)
             .map(|it| it.encode(version));
-        encoded.filter(|it| it.len() <= limit).ok_or_else(|| Error::Invalid {
-            message: format!("{} needs too much data or time, and changed nothing; use smaller keys, or fewer", name.to_uppercase()),
+        encoded.filter(|it| it.len() <= limit).ok_or_else(|| {
+            let name = name.to_uppercase();
+            Error::over_limit(format!(
+                "{name} needs too much data or time, and changed nothing; use smaller keys, or fewer"
+            ))
         })
     }
 

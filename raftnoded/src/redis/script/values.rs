@@ -80,7 +80,7 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
 
     match reply {
         Reply::Text(text) => tagged(lua, "ok", text),
-        Reply::Error(message) => tagged(lua, "err", message),
+        Reply::Error(message) | Reply::Limit(message) => tagged(lua, "err", message),
         Reply::Integer(number) => Ok(Value::Number(number as f64)),
         Reply::Bytes(bytes) | Reply::Encoded(bytes) => {
             // Lua hashes only some bytes of a long string, so many similar strings take quadratic time. Check the

@@ -125,18 +125,15 @@ impl From<Error> for Status {
             | Error::Compacted { .. }
             | Error::ValueNotKept { .. } => COMPACTED,
 
-            // etcd's error for a large request would mislead for a reply or a key, so these keep our text.
-            Error::TooLarge { ref what, .. } if what == "reply" => {
-                Self::own(Code::ResourceExhausted, error)
-            }
-            Error::TooLarge { ref what, .. } if what == "key" => {
-                Self::own(Code::InvalidArgument, error)
-            }
-            Error::TooLarge { .. }
-            | Error::Rejected(Rejection::QuotaExceeded {
+            // etcd's error for a large request would mislead for any other limit, so those keep our text.
+            Error::TooLarge { ref setting, .. } if setting == Error::MAX_VALUE_SETTING => TOO_LARGE,
+            Error::Rejected(Rejection::QuotaExceeded {
                 quota: Quota::Value,
                 ..
             }) => TOO_LARGE,
+            Error::TooLarge { ref what, .. } if what == Error::REPLY => {
+                Self::own(Code::ResourceExhausted, error)
+            }
             Error::ReadOnly { .. } | Error::Rejected(Rejection::QuotaExceeded { .. }) => NO_SPACE,
 
             Error::Rejected(Rejection::ConditionFailed { .. }) => KEY_NOT_FOUND,
@@ -151,7 +148,9 @@ impl From<Error> for Status {
             }
 
             Error::UpgradeRequired { .. } => Self::own(Code::FailedPrecondition, error),
-            Error::Invalid { .. } | Error::Rejected(Rejection::ReplyTooLarge { .. }) => {
+            Error::Invalid { .. }
+            | Error::TooLarge { .. }
+            | Error::Rejected(Rejection::ReplyTooLarge { .. }) => {
                 Self::own(Code::InvalidArgument, error)
             }
             _ => Self::own(Code::Internal, error),

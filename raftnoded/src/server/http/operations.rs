@@ -258,9 +258,10 @@ pub(super) async fn run(
         OperationName::HllCount => {
             let keys = account.compute(size, move || distinct(key, items)).await?;
             if keys.len() > MAX_COUNTED {
-                return Err(Problem::invalid(format!(
+                let message = format!(
                     "hll-count takes at most {MAX_COUNTED} keys; merge some with hll-merge first"
-                )));
+                );
+                return Err(Error::over_limit(message).into());
             }
             let count = namespace.hll_count(keys).await?;
             Done::Estimate(Estimate { count })

@@ -39,11 +39,9 @@ pub(crate) fn of_request(
 ) -> Result<usize, Error> {
     let limit = MAX_PARTS * scale.get() as usize;
     if parts > limit {
-        return Err(Error::Invalid {
-            message: format!(
-                "a request has at most {limit} operations, keys, fields and items; send several"
-            ),
-        });
+        return Err(Error::over_limit(format!(
+            "a request has at most {limit} operations, keys, fields and items; send several"
+        )));
     }
     Ok(encoded(request) + parts * PART_BYTES)
 }
@@ -115,4 +113,20 @@ pub(crate) fn of_etcd(reply: &etcd::Reply) -> usize {
 
 pub(crate) fn of_events(reply: &WatchReply) -> usize {
     encoded(reply) + reply.events.len() * PART_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ErrorCode;
+
+    use super::*;
+
+    /// Clients split a request after this code.
+    #[test]
+    fn a_request_with_too_many_parts_is_too_large() {
+        assert!(of_request(&(), MAX_PARTS, Scale::SMALL).is_ok());
+
+        let error = of_request(&(), MAX_PARTS + 1, Scale::SMALL).unwrap_err();
+        assert_eq!(error.code(), ErrorCode::TooLarge);
+    }
 }

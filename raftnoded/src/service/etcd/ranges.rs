@@ -292,7 +292,7 @@ impl Ranges {
 fn next_max_bytes(size: u64, previous_max_bytes: u64, limit: u64) -> Result<u64, Error> {
     if size > limit {
         return Err(Error::TooLarge {
-            what: "reply".to_owned(),
+            what: Error::REPLY.to_owned(),
             size,
             limit,
             setting: "the free memory of the member; read the keys in pages".to_owned(),

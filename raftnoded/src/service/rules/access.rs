@@ -28,7 +28,7 @@ impl CommandPayload for ChangeAccess {
                 Self::CreateToken(create) => {
                     if create.label.len() > MAX_USER_NAME_BYTES {
                         let message = format!("a label has at most {MAX_USER_NAME_BYTES} bytes");
-                        return Err(invalid(message));
+                        return Err(Error::over_limit(message));
                     }
                     check_ttl(create.ttl.unwrap_or(MAX_TTL), MIN_TOKEN_TTL, MAX_TTL)?;
                 }
@@ -100,7 +100,7 @@ fn check_grants(set: &SetGrants) -> Result<(), Error> {
     }
     if set.grants.len() > MAX_GRANTS {
         let message = format!("a user or role has at most {MAX_GRANTS} grants");
-        return Err(invalid(message));
+        return Err(Error::over_limit(message));
     }
     Ok(())
 }

@@ -48,10 +48,13 @@ impl CommandPayload for LoadFilter {
                 layer.is_some_and(|layer| block.block < layer.blocks)
                     && block.bits.len() == BLOOM_BLOCK_BYTES
             };
-            if load.blocks.len() > MAX_ITEMS || !load.blocks.iter().all(fits) {
-                return Err(invalid(
-                    "the blocks do not belong to the Bloom filter, or are too many",
-                ));
+            if load.blocks.len() > MAX_ITEMS {
+                return Err(Error::over_limit(format!(
+                    "a request has at most {MAX_ITEMS} blocks; send several"
+                )));
+            }
+            if !load.blocks.iter().all(fits) {
+                return Err(invalid("the blocks do not belong to the Bloom filter"));
             }
             Ok(0)
         },
@@ -84,7 +87,7 @@ fn check_filter(filter: &BloomFilter) -> Result<(), Error> {
 /// Returns the size of the items.
 pub(super) fn check_items(items: &[Bytes]) -> Result<usize, Error> {
     if items.len() > MAX_ITEMS {
-        return Err(invalid(format!(
+        return Err(Error::over_limit(format!(
             "a request has at most {MAX_ITEMS} items; send several"
         )));
     }

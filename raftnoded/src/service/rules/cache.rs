@@ -1,6 +1,7 @@
 //! Caches.
 
 use common::{
+    Error,
     protocol::{DescribeCaches, ListCaches, NoteReads, SetEviction, SetEvictionPolicy},
     types::Grant,
 };
@@ -10,7 +11,7 @@ use super::{
     Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape,
 };
-use crate::service::limits::{check_key_bytes, check_name, invalid};
+use crate::service::limits::{check_key_bytes, check_name};
 
 impl CommandPayload for SetEviction {
     const RULES: CommandRules<Self> = CommandRules {
@@ -41,7 +42,7 @@ impl CommandPayload for Box<NoteReads> {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |reads, _| {
             if reads.keys.len() > MAX_NOTED_KEYS {
-                return Err(invalid(format!(
+                return Err(Error::over_limit(format!(
                     "a report has at most {MAX_NOTED_KEYS} keys; send several"
                 )));
             }

@@ -139,7 +139,7 @@ impl CommandPayload for Write {
 
 pub(in crate::service) fn check_parts(txn: &Txn) -> Result<(), Error> {
     match txn.parts() > MAX_ETCD_PARTS {
-        true => Err(invalid(format!(
+        true => Err(Error::over_limit(format!(
             "a transaction has at most {MAX_ETCD_PARTS} operations and comparisons; send several"
         ))),
         false => Ok(()),

@@ -11,7 +11,7 @@ use super::{
     AnyQuery, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape, bloom::check_items,
 };
-use crate::service::limits::{check_key, check_prefix, invalid};
+use crate::service::limits::{check_key, check_prefix};
 
 impl QueryPayload for Get {
     const RULES: QueryRules<Self> = QueryRules {
@@ -108,7 +108,7 @@ impl QueryPayload for Browse {
     const RULES: QueryRules<Self> = QueryRules {
         limits: |browse| {
             if browse.parts() > Self::ITEMS {
-                return Err(invalid(format!(
+                return Err(Error::over_limit(format!(
                     "a page has at most {} keys; ask for fewer",
                     Self::ITEMS
                 )));

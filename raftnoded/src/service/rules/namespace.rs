@@ -1,6 +1,7 @@
 //! Namespaces and their settings.
 
 use common::{
+    Error,
     protocol::SetNotifications,
     types::{
         Change, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces, OperationKind,
@@ -13,7 +14,7 @@ use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload,
     QueryRules, Shape,
 };
-use crate::service::limits::{check_key_ttl, check_name, invalid};
+use crate::service::limits::{check_key_ttl, check_name};
 
 /// The most namespaces whose notifications one command sets.
 const MAX_NOTIFIED: usize = 32;
@@ -58,7 +59,7 @@ impl CommandPayload for SetNotifications {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |set, _| {
             if set.namespaces.len() > MAX_NOTIFIED {
-                return Err(invalid(format!(
+                return Err(Error::over_limit(format!(
                     "a command sets the notifications of at most {MAX_NOTIFIED} namespaces"
                 )));
             }

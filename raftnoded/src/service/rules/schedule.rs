@@ -95,7 +95,9 @@ impl CommandPayload for Box<SetInventory> {
             let inventory = &set.inventory;
             if inventory.backups.len().max(inventory.damaged.len()) > Inventory::MAX_FILES {
                 let most = Inventory::MAX_FILES;
-                return Err(invalid(format!("an inventory has at most {most} files")));
+                return Err(Error::over_limit(format!(
+                    "an inventory has at most {most} files"
+                )));
             }
             Ok(0)
         },
@@ -134,7 +136,9 @@ pub(super) fn check_url(url: &str) -> Result<(), Error> {
 
 fn check_text(what: &str, text: &str) -> Result<(), Error> {
     if text.len() > MAX_TEXT_BYTES {
-        return Err(invalid(format!("{what} may have {MAX_TEXT_BYTES} bytes")));
+        return Err(Error::over_limit(format!(
+            "{what} may have {MAX_TEXT_BYTES} bytes"
+        )));
     }
     Ok(())
 }

@@ -32,7 +32,8 @@ impl FromRequest<Arc<Gateway>> for Value {
 
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
         let limit = gateway.service.bounds().max_value_bytes;
-        let too_large = |size| Error::too_large("value", size, limit, "--max-value-bytes").into();
+        let too_large =
+            |size| Error::too_large("value", size, limit, Error::MAX_VALUE_SETTING).into();
         let (value, reserved) = read(request, limit, 1, too_large).await?;
         Ok(Self(value, reserved))
     }
@@ -47,7 +48,7 @@ impl FromRequest<Arc<Gateway>> for Document {
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
         let limit = gateway.service.bounds().max_request_bytes();
         let too_large =
-            |size| Error::too_large("document", size, limit, "--max-value-bytes").into();
+            |size| Error::too_large("document", size, limit, Error::MAX_VALUE_SETTING).into();
         let (document, reserved) = read(request, limit, PARSED_GROWTH, too_large).await?;
         Ok(Self(document, reserved))
     }
