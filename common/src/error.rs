@@ -21,7 +21,7 @@ pub enum Error {
         leader: Option<Leader>,
     },
     /// There was no leader with a majority until the deadline. Nothing was changed.
-    #[error("no leader: {reason}; nothing was changed")]
+    #[error("{}; nothing was changed", self.cause())]
     NoLeader {
         /// The cause, as the client or member saw it.
         reason: String,
@@ -33,7 +33,7 @@ pub enum Error {
         reason: String,
     },
     /// The member has too much work. Nothing was changed.
-    #[error("the member is overloaded ({reason}); nothing was changed")]
+    #[error("{}; nothing was changed", self.cause())]
     Overloaded {
         /// Which limit was reached.
         reason: String,
@@ -41,13 +41,13 @@ pub enum Error {
         retry_after: Duration,
     },
     /// The deadline passed before the reply to a read, or before a write was sent.
-    #[error("no reply within {}; nothing was changed", format_duration(*.timeout))]
+    #[error("{}; nothing was changed", self.cause())]
     DeadlineExceeded {
         /// The timeout of the request.
         timeout: Duration,
     },
     /// The member is stopping. Nothing was changed.
-    #[error("the member is shutting down; nothing was changed")]
+    #[error("{}; nothing was changed", self.cause())]
     ShuttingDown,
     /// The command was rejected and changed nothing. A retry gets the same result.
     #[error(transparent)]
@@ -95,10 +95,7 @@ pub enum Error {
         reason: String,
     },
     /// After the change, fewer than a majority of the voters would be reachable. Nothing was changed.
-    #[error(
-        "after this change {reachable} of {voters} voters would be reachable, and a quorum is \
-         {quorum}; nothing was changed"
-    )]
+    #[error("{}; nothing was changed", self.cause())]
     QuorumAtRisk {
         /// The voters after the change.
         voters: u32,
@@ -108,14 +105,14 @@ pub enum Error {
         quorum: u32,
     },
     /// Another change of the membership is in progress. Nothing was changed.
-    #[error("another membership change is in progress ({what}); nothing was changed")]
+    #[error("{}; nothing was changed", self.cause())]
     ChangeInProgress {
         /// The other change.
         what: String,
     },
     /// The disk of the leader or of a majority is full. Nothing was changed. Reads and deletes still
     /// work.
-    #[error("the cluster rejects writes: {reason}; nothing was changed")]
+    #[error("{}; nothing was changed", self.cause())]
     ReadOnly {
         /// Whose disk, and how full.
         reason: String,
@@ -176,7 +173,7 @@ pub enum Error {
     },
     /// Two endpoints belong to different clusters, or one now serves another cluster than before. Nothing was sent to
     /// the second cluster.
-    #[error("{}; nothing was changed", two_clusters(.address, .cluster, .first, .first_cluster))]
+    #[error("{}; nothing was changed", self.cause())]
     OtherCluster {
         /// The second address.
         address: String,
@@ -244,7 +241,7 @@ pub enum Error {
         revision: Revision,
     },
     /// An undo would overwrite a later change. Nothing was changed.
-    #[error("revision {undone} cannot be undone, because revision {later} changed {} in namespace {namespace:?} again; nothing was changed", .key.escape_ascii())]
+    #[error("{}; nothing was changed", self.cause())]
     UndoConflict {
         /// The namespace.
         namespace: String,
@@ -256,7 +253,7 @@ pub enum Error {
         later: Revision,
     },
     /// The history has no change to undo.
-    #[error("the history of namespace {namespace:?} has no such change{}; nothing was changed", .revision.map_or_else(String::new, |it| format!(" in revision {it}")))]
+    #[error("{}; nothing was changed", self.cause())]
     ChangeNotFound {
         /// The namespace.
         namespace: String,
@@ -264,7 +261,7 @@ pub enum Error {
         revision: Option<Revision>,
     },
     /// A key has changed after the preview of an undo. Nothing was changed.
-    #[error("revision {later} changed {} in namespace {namespace:?} after the preview; nothing was changed", .key.escape_ascii())]
+    #[error("{}; nothing was changed", self.cause())]
     PreviewOutdated {
         /// The namespace.
         namespace: String,
@@ -274,9 +271,7 @@ pub enum Error {
         later: Revision,
     },
     /// The request must wait for a [`LargeChange`](crate::types::LargeChange). Nothing was changed.
-    #[error(
-        "the large delete or undo of revision {revision} is still running; nothing was changed"
-    )]
+    #[error("{}; nothing was changed", self.cause())]
     Locked {
         /// The revision of the large change.
         revision: Revision,
@@ -427,6 +422,76 @@ impl Error {
         Self::NotErased { reason }
     }
 
+    /// Returns the message without its promise that nothing was changed. That promise covers only one request, so
+    /// use this after earlier requests have had an effect.
+    pub fn cause(&self) -> String {
+        self.refusal().unwrap_or_else(|| self.to_string())
+    }
+
+    /// Whether the message ends with the promise that nothing was changed.
+    pub fn promises_no_change(&self) -> bool {
+        self.refusal().is_some()
+    }
+
+    /// Returns the cause of each error whose message adds that promise.
+    fn refusal(&self) -> Option<String> {
+        Some(match self {
+            Self::NoLeader { reason } => format!("no leader: {reason}"),
+            Self::Overloaded { reason, .. } => format!("the member is overloaded ({reason})"),
+            Self::DeadlineExceeded { timeout } => {
+                format!("no reply within {}", format_duration(*timeout))
+            }
+            Self::ShuttingDown => "the member is shutting down".to_owned(),
+            Self::ReadOnly { reason } => format!("the cluster rejects writes: {reason}"),
+            Self::OtherCluster {
+                address,
+                cluster,
+                first,
+                first_cluster,
+            } => two_clusters(address, cluster, first, first_cluster),
+
+            Self::QuorumAtRisk {
+                voters,
+                reachable,
+                quorum,
+            } => format!(
+                "after this change {reachable} of {voters} voters would be reachable, and a quorum is {quorum}"
+            ),
+            Self::ChangeInProgress { what } => {
+                format!("another membership change is in progress ({what})")
+            }
+
+            Self::UndoConflict {
+                namespace,
+                key,
+                undone,
+                later,
+            } => format!(
+                "revision {undone} cannot be undone, because revision {later} changed {} in namespace {namespace:?} again",
+                key.escape_ascii()
+            ),
+            Self::ChangeNotFound {
+                namespace,
+                revision,
+            } => format!(
+                "the history of namespace {namespace:?} has no such change{}",
+                revision.map_or_else(String::new, |revision| format!(" in revision {revision}"))
+            ),
+            Self::PreviewOutdated {
+                namespace,
+                key,
+                later,
+            } => format!(
+                "revision {later} changed {} in namespace {namespace:?} after the preview",
+                key.escape_ascii()
+            ),
+            Self::Locked { revision } => {
+                format!("the large delete or undo of revision {revision} is still running")
+            }
+            _ => return None,
+        })
+    }
+
     /// Returns the kind of the error.
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -559,6 +624,18 @@ fn leader_suffix(leader: Option<&Leader>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cause_makes_no_promise() {
+        let refused = Error::Locked { revision: 7 };
+        let cause = "the large delete or undo of revision 7 is still running";
+        assert_eq!(refused.cause(), cause);
+        assert_eq!(refused.to_string(), format!("{cause}; nothing was changed"));
+
+        let other = Error::ViewNotFound;
+        assert_eq!(other.cause(), other.to_string());
+        assert!(refused.promises_no_change() && !other.promises_no_change());
+    }
 
     #[test]
     fn limits_of_bytes_and_of_counts_have_one_code() {

@@ -40,8 +40,6 @@
 //! the types of the HTTP API (feature `json`).
 
 pub mod client;
-#[doc(hidden)]
-pub mod compat;
 mod error;
 #[cfg(feature = "json")]
 pub mod json;

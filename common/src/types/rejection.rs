@@ -145,7 +145,7 @@ pub enum Rejection {
     /// The cluster cannot keep another such reply for retries. Nothing was changed. The client tries again in a
     /// session.
     #[error(
-        "the cluster keeps too many replies for retries of recent writes; nothing was changed; try again in a minute"
+        "the cluster keeps too many replies for retries of recent writes, so it refuses this one; try again in a minute"
     )]
     SessionRequired,
     /// Another write has the same tag.

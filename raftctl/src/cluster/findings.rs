@@ -5,10 +5,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use common::{
-    compat,
-    types::{Problem, ProblemCode, Severity},
-};
+use common::types::{Problem, ProblemCode, Severity};
 
 use super::{CatchUp, Health, Kind, MemberReport, NoReport, Survey, label, quorum, used_percent};
 use crate::output::{
@@ -331,10 +328,10 @@ impl Survey {
         }
         notices.retain(|problem| problem.severity == Severity::Notice);
         notices.sort_unstable_by(|a, b| a.message.cmp(&b.message));
-        notices.dedup_by(|a, b| compat::sentence(a) == compat::sentence(b));
+        notices.dedup();
         let notice = |cause: Problem| {
             let mut problem = cause.clone().without_remedy();
-            problem.message = compat::sentence(&cause);
+            problem.message = cause.sentence();
             Finding {
                 causes: vec![cause],
                 ..problem.into()

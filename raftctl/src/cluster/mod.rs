@@ -29,7 +29,6 @@ use std::time::Duration;
 use common::{
     Error,
     client::Route,
-    compat,
     types::{
         Disk, Lag, Member, MemberDetails, MemberStatus, NamespaceInfo, Problem, ProblemCode, Role,
         Severity,
@@ -169,13 +168,16 @@ impl MemberReport {
     /// Returns the problems that the member reports.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         match (&self.answer, &self.details) {
-            (Ok(_), Some(details)) if !details.problems.is_empty() => details.problems.clone(),
-            (Ok(status), _) => compat::problems_of(status),
-            // A secured member cannot check a token before it has started, so it replies with an error.
-            (Err(reason), _) => match compat::code_of(&reason.to_string()) {
-                code @ ProblemCode::WaitsForDisk => vec![Problem::new(code, reason.to_string())],
-                _ => Vec::new(),
-            },
+            (Ok(_), Some(details)) => details.problems.clone(),
+            // A secured member cannot check a token before it has started, so it refuses the connection.
+            (Err(reason), _)
+                if reason
+                    .to_string()
+                    .contains(&ProblemCode::WaitsForDisk.tag()) =>
+            {
+                vec![Problem::new(ProblemCode::WaitsForDisk, reason.to_string())]
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -190,7 +192,7 @@ impl MemberReport {
                     };
                     let others = self.problems().into_iter().filter(is_other);
                     others.fold(reason.clone(), |all, other| {
-                        format!("{all}; {}", compat::sentence(&other))
+                        format!("{all}; {}", other.sentence())
                     })
                 }
                 (_, Health::Removed) => "it is no longer a member".to_owned(),

@@ -69,6 +69,22 @@ fn notices(survey: &Survey) -> Vec<String> {
     notices.map(|notice| notice.problem.message).collect()
 }
 
+/// Surveys members that each report some problems.
+fn troubled(mut reports: Vec<(MemberStatus, Vec<Problem>)>, down: &[u64]) -> Survey {
+    for (status, problems) in &mut reports {
+        status.describe(problems);
+    }
+    let statuses = reports.iter().map(|(status, _)| status.clone());
+    let mut survey = survey(statuses.collect(), down);
+
+    for (status, problems) in reports {
+        let mut details = MemberDetails::default();
+        details.problems = problems;
+        survey.add_details(&status, &details);
+    }
+    survey
+}
+
 /// The replies of these members at their own addresses.
 pub(crate) fn survey(statuses: Vec<MemberStatus>, down: &[u64]) -> Survey {
     let mut replies: Vec<Reply> = statuses
@@ -306,7 +322,7 @@ fn the_code_chooses_the_remedy_whatever_the_words_are() {
         Problem::new(ProblemCode::MemoryFull, "no room"),
     ];
     let mut answers = all_well();
-    compat::describe(&details.problems, &mut answers[1]);
+    answers[1].describe(&details.problems);
     let mut survey = survey(answers.clone(), &[]);
     survey.add_details(&answers[1], &details);
     let found = survey.findings().remove(0);
@@ -317,15 +333,15 @@ fn the_code_chooses_the_remedy_whatever_the_words_are() {
 
 #[test]
 fn a_notice_is_no_alarm_and_is_told_once() {
-    let soon_full = |percent| vec![format!("namespace x uses {percent} % of its max-keys")];
-    let mut answers = all_well();
-    answers[0].notices = soon_full(85);
-    answers[1].notices = soon_full(84);
-    let led = survey(answers.clone(), &[]);
+    let soon_full = |percent| {
+        let message = format!("namespace x uses {percent} % of its max-keys");
+        vec![Problem::new(ProblemCode::QuotaNearLimit, message)]
+    };
+    let mut reports = Vec::from_iter(all_well().into_iter().zip([85, 84, 84].map(soon_full)));
+    let led = troubled(reports.clone(), &[]);
     assert_eq!(led.worst(), Severity::Notice);
     assert_eq!(notices(&led), ["namespace x uses 85 % of its max-keys"]);
-    answers[2].notices = soon_full(84);
-    let led_from_afar = survey(answers.split_off(1), &[2]);
+    let led_from_afar = troubled(reports.split_off(1), &[2]);
     assert_eq!(
         notices(&led_from_afar),
         ["namespace x uses 84 % of its max-keys"]
@@ -567,10 +583,10 @@ fn a_member_that_waits_for_disk_space_is_starting() {
         id: 0,
         members: Vec::new(),
         ready: false,
-        alarms: vec!["waits for disk space to start".to_owned()],
         ..status(1, Role::Forming, None)
     };
-    let survey = survey(vec![waiting], &[]);
+    let problem = Problem::new(ProblemCode::WaitsForDisk, "waits for disk space to start");
+    let survey = troubled(vec![(waiting, vec![problem])], &[]);
     let expected = [
         "no member that responds has finished its start",
         "n1 starting (waits for disk space to start)",
@@ -578,6 +594,23 @@ fn a_member_that_waits_for_disk_space_is_starting() {
     assert_eq!(survey.reasons(), expected);
     let help = survey.findings().swap_remove(1).problem.remedy.unwrap();
     assert!(help.contains("free some space"), "{help}");
+}
+
+#[test]
+fn a_secured_member_that_waits_for_disk_space_names_the_code() {
+    let mut answers = all_well();
+    let waiting = answers.remove(1);
+    let mut survey = survey(answers, &[waiting.id]);
+
+    let reason = format!("any words {}", ProblemCode::WaitsForDisk.tag());
+    let seen = survey
+        .members
+        .iter_mut()
+        .find(|seen| seen.member.id == waiting.id);
+    seen.unwrap().answer = Err(NoReport::Other(reason));
+
+    let found = survey.findings().remove(0);
+    assert_eq!(found.problem.code, ProblemCode::WaitsForDisk);
 }
 
 #[test]
@@ -715,14 +748,18 @@ fn no_advice_needs_a_leader_while_there_is_none() {
 
 #[test]
 fn a_read_only_member_gets_the_right_advice_and_hides_no_alarm() {
-    for (reason, advice) in [
-        ("the disk is full", "free disk space"),
-        ("memory is full: 2 GiB", "more memory"),
+    for (code, reason, advice) in [
+        (ProblemCode::DiskFull, "the disk is full", "free disk space"),
+        (
+            ProblemCode::MemoryFull,
+            "memory is full: 2 GiB",
+            "more memory",
+        ),
     ] {
-        let mut answers = all_well();
-        answers[1].read_only = Some(reason.to_owned());
-        answers[1].alarms = vec![format!("rejects writes: {reason}"), "backup failed".into()];
-        let found = survey(answers, &[]).findings().remove(0);
+        let backup = Problem::new(ProblemCode::BackupFailed, "backup failed").without_remedy();
+        let problems = [vec![], vec![Problem::new(code, reason), backup], vec![]];
+        let reports = all_well().into_iter().zip(problems).collect();
+        let found = troubled(reports, &[]).findings().remove(0);
         let what = format!("n1 read-only ({reason}; backup failed)");
         assert_eq!(found.problem.message, what);
         assert!(found.problem.remedy.unwrap().contains(advice));

@@ -59,7 +59,7 @@ impl From<Exit> for std::process::ExitCode {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The cluster rejected a request, or cannot be reached.
-    #[error("{}", message(.0))]
+    #[error("{}{}", cause(.0), self.promise())]
     Api(#[from] Error),
     /// stdout cannot be written. If its reader closed the pipe, the command ends quietly.
     #[error("cannot write to standard output: {}", reason(.0))]
@@ -68,12 +68,14 @@ pub(crate) enum Failure {
     #[error("exit code {}", .0.0)]
     Silent(Exit),
     /// An error of `raftctl` itself.
-    #[error("{message}")]
+    #[error("{message}{}", self.promise())]
     Other {
         exit: Exit,
         /// The stable name for scripts.
         code: &'static str,
         message: String,
+        /// Whether the user is told, after the message, that nothing was changed.
+        is_unchanged: bool,
         hint: Option<Hint>,
         is_retryable: bool,
         /// Further fields for JSON.
@@ -93,6 +95,7 @@ impl Failure {
             exit,
             code,
             message: message.into(),
+            is_unchanged: false,
             hint: None,
             is_retryable: false,
             details: Box::default(),
@@ -103,6 +106,14 @@ impl Failure {
     pub(crate) fn with_hint(mut self, text: impl Into<Hint>) -> Self {
         if let Self::Other { hint, .. } = &mut self {
             *hint = Some(text.into()).filter(|text| !text.is_empty());
+        }
+        self
+    }
+
+    /// Adds the promise that nothing was changed.
+    pub(crate) fn unchanged(mut self) -> Self {
+        if let Self::Other { is_unchanged, .. } = &mut self {
+            *is_unchanged = true;
         }
         self
     }
@@ -139,8 +150,17 @@ impl Failure {
 
     /// Replaces the hint, if the command knows a better one than the error.
     pub(crate) fn with_other_hint(self, hint: impl Into<Hint>) -> Self {
-        let message = self.to_string();
-        self.with_message(message).with_hint(hint)
+        self.reworded(|cause| cause).with_hint(hint)
+    }
+
+    /// Makes a new message from the [cause](Self::cause). The promise that nothing was changed stays.
+    pub(crate) fn reworded(self, reword: impl FnOnce(String) -> String) -> Self {
+        let (message, is_unchanged) = (reword(self.cause()), self.promises_no_change());
+        let failure = self.with_message(message);
+        match is_unchanged {
+            true => failure.unchanged(),
+            false => failure,
+        }
     }
 
     /// Replaces the message. Everything else that scripts read stays.
@@ -152,12 +172,17 @@ impl Failure {
                     exit: self.exit(),
                     code: self.code(),
                     message: text,
+                    is_unchanged: false,
                     hint: self.hint(),
                     is_retryable,
                     details,
                 };
             }
-            Self::Other { message, .. } => *message = text,
+            Self::Other {
+                message,
+                is_unchanged,
+                ..
+            } => (*message, *is_unchanged) = (text, false),
             Self::Output(_) | Self::Silent(_) => {}
         }
         self
@@ -165,7 +190,30 @@ impl Failure {
 
     /// Returns the message without its promise that nothing was changed. That holds only for one request.
     pub(crate) fn cause(&self) -> String {
-        self.to_string().replace("; nothing was changed", "")
+        match self {
+            Self::Api(error) => cause(error),
+            Self::Other { message, .. } => message.clone(),
+            Self::Output(_) | Self::Silent(_) => self.to_string(),
+        }
+    }
+
+    fn promises_no_change(&self) -> bool {
+        match self {
+            Self::Api(Error::Rejected(
+                Rejection::ConditionFailed { .. } | Rejection::NotAnInteger { .. },
+            )) => true,
+            Self::Api(error) => error.promises_no_change(),
+            Self::Other { is_unchanged, .. } => *is_unchanged,
+            Self::Output(_) | Self::Silent(_) => false,
+        }
+    }
+
+    /// Returns what follows the cause in the message.
+    fn promise(&self) -> &'static str {
+        match self.promises_no_change() {
+            true => "; nothing was changed",
+            false => "",
+        }
     }
 
     /// Converts the failure of a later request of a command. `done` says what the earlier ones have changed.
@@ -333,8 +381,8 @@ fn exit(code: ErrorCode) -> Exit {
     }
 }
 
-/// Returns the message of an error, with keys and durations as `raftctl` writes them.
-fn message(error: &Error) -> String {
+/// Returns the cause of an error, with keys and durations as `raftctl` writes them.
+fn cause(error: &Error) -> String {
     match error {
         Error::Rejected(Rejection::ConditionFailed {
             namespace,
@@ -349,16 +397,12 @@ fn message(error: &Error) -> String {
                 None => "does not exist".to_owned(),
             };
             let key = quote(key);
-            format!(
-                "condition failed: key {key} in namespace {namespace:?} {found}; nothing was changed"
-            )
+            format!("condition failed: key {key} in namespace {namespace:?} {found}")
         }
 
         Error::Rejected(Rejection::NotAnInteger { namespace, key }) => {
             let key = quote(key);
-            format!(
-                "the value of key {key} in namespace {namespace:?} is not a 64-bit integer; nothing was changed"
-            )
+            format!("the value of key {key} in namespace {namespace:?} is not a 64-bit integer")
         }
 
         Error::TooStale { age, max_age } => {
@@ -394,7 +438,7 @@ fn message(error: &Error) -> String {
         } => {
             let key = quote(key);
             format!(
-                "revision {undone} cannot be undone, because revision {later} changed key {key} in namespace {namespace:?} again; nothing was changed"
+                "revision {undone} cannot be undone, because revision {later} changed key {key} in namespace {namespace:?} again"
             )
         }
 
@@ -405,11 +449,11 @@ fn message(error: &Error) -> String {
         } => {
             let key = quote(key);
             format!(
-                "revision {later} changed key {key} in namespace {namespace:?} after the preview; nothing was changed"
+                "revision {later} changed key {key} in namespace {namespace:?} after the preview"
             )
         }
 
-        error => error.to_string(),
+        error => error.cause(),
     }
 }
 
@@ -491,6 +535,20 @@ mod tests {
         assert!(failure(None).to_string().contains("does not exist"));
         assert_eq!(failure(None).hint(), None);
         assert_eq!(Failure::usage("wrong", "").hint(), None);
+    }
+
+    #[test]
+    fn a_later_failure_does_not_promise_that_nothing_was_changed() {
+        let failure =
+            Failure::from(Error::ShuttingDown).reworded(|cause| format!("line 3: {cause}"));
+        assert_eq!(
+            failure.to_string(),
+            "line 3: the member is shutting down; nothing was changed"
+        );
+        assert_eq!(
+            failure.after("2 keys were stored", "repeat it").to_string(),
+            "2 keys were stored, but then: line 3: the member is shutting down"
+        );
     }
 
     #[test]

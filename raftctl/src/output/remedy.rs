@@ -1,6 +1,6 @@
 //! What to do after each error of the cluster. A suggested command never destroys data.
 
-use common::{Error, Rejection, compat, types::Quota};
+use common::{Error, Rejection, types::Quota};
 
 use super::{
     Hint, command,
@@ -34,7 +34,11 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
         )
         .into(),
         Error::BackupNotFound | Error::ViewNotFound => "run the command again".into(),
-        Error::ReadOnly { reason } => Hint::of_member(compat::code_of_read_only(reason).remedy()),
+        Error::ReadOnly { .. } => hint![
+            "delete keys, or add disk space or memory, and writes resume; ",
+            command("status"),
+            " shows what is full"
+        ],
         Error::TooStale { .. } => {
             "raise --max-age, ask another member with --endpoints, or omit --consistency stale".into()
         }

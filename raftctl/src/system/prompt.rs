@@ -99,10 +99,7 @@ impl Prompt {
         let (first, rest) = effect.split_at(1);
         match question(format!("{}{rest}", first.to_uppercase())).await? {
             true => Ok(()),
-            false => Err(unconfirmed(
-                "declined",
-                "not confirmed; nothing was changed",
-            )),
+            false => Err(unconfirmed("declined", "not confirmed").unchanged()),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use common::types::{Election, ElectionCause, Member, MemberStatus, TransferDirection};
+use common::types::{
+    Election, ElectionCause, Member, MemberStatus, Problem, Severity, TransferDirection,
+};
 use ratatui::style::Style;
 
 use super::{
@@ -21,13 +23,21 @@ pub(crate) struct Event {
     pub(crate) text: String,
 }
 
-/// Returns the differences between two statuses of a member. `away` is how long the member was down, if it
+/// What a member has reported at one time.
+#[derive(Clone, Debug)]
+pub(crate) struct Observation {
+    pub(crate) status: MemberStatus,
+    pub(crate) problems: Vec<Problem>,
+}
+
+/// Returns the differences between two reports of a member. `away` is how long the member was down, if it
 /// was.
 pub(crate) fn of_member(
-    before: Option<&MemberStatus>,
-    after: &MemberStatus,
+    earlier: Option<&Observation>,
+    later: &Observation,
     away: Option<Duration>,
 ) -> Vec<(Style, String)> {
+    let (before, after) = (earlier.map(|earlier| &earlier.status), &later.status);
     let name = if after.name.is_empty() {
         &after.client_address
     } else {
@@ -56,7 +66,7 @@ pub(crate) fn of_member(
     });
 
     // The first status has nothing to be compared with. Its alarms need no event, because every screen shows them.
-    let Some(before) = before else {
+    let (Some(before), Some(earlier)) = (before, earlier) else {
         return events;
     };
 
@@ -78,13 +88,13 @@ pub(crate) fn of_member(
         ));
     }
 
-    for alarm in new(&after.alarms, &before.alarms) {
+    for alarm in new_alarms(&later.problems, &earlier.problems) {
         events.push((theme::WARNING, format!("{name}: {alarm}")));
     }
 
     // A new process may not have noticed the cause of an alarm yet, so a missing alarm proves nothing after a restart.
     if !restarted {
-        for alarm in new(&before.alarms, &after.alarms) {
+        for alarm in new_alarms(&earlier.problems, &later.problems) {
             events.push((theme::GOOD, format!("{name}, resolved: {alarm}")));
         }
     }
@@ -100,13 +110,18 @@ pub(crate) fn of_member(
     events
 }
 
-/// Returns the texts that `others` does not have. Numbers in them may differ.
-fn new<'a>(texts: &'a [String], others: &[String]) -> impl Iterator<Item = &'a String> {
-    let words = |text: &String| text.replace(|letter: char| letter.is_ascii_digit(), "");
-    let others: Vec<String> = others.iter().map(words).collect();
-    texts
-        .iter()
-        .filter(move |text| !others.contains(&words(text)))
+/// Returns the alarms that `others` lacks. The figures in a message change, so only a further problem of a code is new.
+fn new_alarms(problems: &[Problem], others: &[Problem]) -> Vec<String> {
+    let is_new = |problem: &&Problem| {
+        let count = |all: &[Problem]| all.iter().filter(|one| one.code == problem.code).count();
+        count(problems) > count(others) && !others.contains(problem)
+    };
+    // A member that rejects writes gets an event of its own.
+    let is_alarm =
+        |problem: &&Problem| problem.severity > Severity::Notice && !problem.code.rejects_writes();
+
+    let alarms = problems.iter().filter(is_alarm).filter(is_new);
+    alarms.map(Problem::sentence).collect()
 }
 
 /// Returns how the membership changed.
@@ -184,28 +199,37 @@ pub(crate) fn of_election(monitor: &Monitor, election: &Election) -> Event {
 
 #[cfg(test)]
 mod tests {
-    use common::types::Role;
+    use common::types::{ProblemCode, Role};
 
     use super::*;
     use crate::cluster::tests::{member, status};
 
+    fn observe(status: &MemberStatus, problems: &[(ProblemCode, &str)]) -> Observation {
+        let problems = problems
+            .iter()
+            .map(|(code, message)| Problem::new(*code, *message).without_remedy());
+        let (mut status, problems) = (status.clone(), Vec::from_iter(problems));
+        status.describe(&problems);
+        Observation { status, problems }
+    }
+
+    fn texts(events: Vec<(Style, String)>) -> Vec<String> {
+        events.into_iter().map(|(_, text)| text).collect()
+    }
+
     #[test]
     fn a_member_that_restarted_with_a_full_disk_is_reported() {
-        let before = status(2, Role::Follower, Some(1));
-        let mut after = before.clone();
-        assert!(of_member(Some(&before), &after, None).is_empty());
-        let alarms = vec!["the disk is full".to_owned()];
-        let first = MemberStatus {
-            alarms,
-            ..status(2, Role::Follower, Some(1))
-        };
-        assert!(of_member(None, &first, None).is_empty());
-        after.uptime = Duration::ZERO;
-        after.alarms = vec!["the clock is 3 s ahead".to_owned()];
-        after.read_only = Some("its disk is full".to_owned());
-        let texts = |events: Vec<(Style, String)>| -> Vec<String> {
-            events.into_iter().map(|(_, text)| text).collect()
-        };
+        let mut status = status(2, Role::Follower, Some(1));
+        let before = observe(&status, &[]);
+        assert!(of_member(Some(&before), &before, None).is_empty());
+
+        status.uptime = Duration::ZERO;
+        let problems = [
+            (ProblemCode::ClockSkew, "the clock is 3 s ahead"),
+            (ProblemCode::DiskFull, "its disk is full"),
+        ];
+        let after = observe(&status, &problems);
+        assert!(of_member(None, &after, None).is_empty());
         let away = Some(Duration::from_secs(4));
         assert_eq!(
             texts(of_member(Some(&before), &after, away)),
@@ -215,10 +239,13 @@ mod tests {
                 "n2 rejects writes: its disk is full"
             ]
         );
-        let mut later = after.clone();
-        later.alarms = vec!["the clock is 4 s ahead".to_owned()];
-        later.read_only = None;
-        later.snapshot = 90;
+
+        // Other words for the same problem are no event.
+        status.snapshot = 90;
+        let later = observe(
+            &status,
+            &[(ProblemCode::ClockSkew, "the clock is a minute behind")],
+        );
         assert_eq!(
             texts(of_member(Some(&after), &later, None)),
             [
@@ -229,27 +256,34 @@ mod tests {
     }
 
     #[test]
+    fn a_second_problem_of_one_kind_is_reported() {
+        let status = status(2, Role::Follower, Some(1));
+        let failed =
+            ["daily failed", "hourly failed"].map(|text| (ProblemCode::BackupFailed, text));
+        let (one, both) = (observe(&status, &failed[..1]), observe(&status, &failed));
+        assert_eq!(
+            texts(of_member(Some(&one), &both, None)),
+            ["n2: hourly failed"]
+        );
+    }
+
+    #[test]
     fn a_restart_resolves_no_alarm() {
-        let mut after = status(2, Role::Follower, Some(1));
-        let before = MemberStatus {
-            alarms: vec!["the clock is ahead".to_owned()],
-            ..after.clone()
-        };
-        let events = of_member(Some(&before), &after, None);
+        let mut status = status(2, Role::Follower, Some(1));
+        let before = observe(&status, &[(ProblemCode::ClockSkew, "the clock is ahead")]);
+        let events = of_member(Some(&before), &observe(&status, &[]), None);
         assert_eq!(events[0].1, "n2, resolved: the clock is ahead");
 
-        after.uptime = Duration::ZERO;
-        let events = of_member(Some(&before), &after, None);
+        status.uptime = Duration::ZERO;
+        let events = of_member(Some(&before), &observe(&status, &[]), None);
         assert_eq!(events, [(theme::WARNING, "n2 restarted".to_owned())]);
     }
 
     #[test]
     fn a_new_member_is_not_back() {
-        let old = status(1, Role::Follower, Some(2));
-        let new = MemberStatus {
-            id: 4,
-            ..old.clone()
-        };
+        let old = observe(&status(1, Role::Follower, Some(2)), &[]);
+        let mut new = old.clone();
+        new.status.id = 4;
         let away = Some(Duration::from_secs(105));
         assert_eq!(
             of_member(Some(&old), &new, away)[0].1,

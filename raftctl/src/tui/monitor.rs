@@ -51,7 +51,7 @@ pub(crate) struct Probe {
     /// The load of the last second.
     pub(crate) rates: Rates,
     /// The last status that tells which member this is. One that reads its data has no id yet.
-    identified: Option<MemberStatus>,
+    identified: Option<events::Observation>,
     /// Since when it has been down, or reading its data.
     away_since: Option<Instant>,
     details: MemberDetails,
@@ -534,12 +534,16 @@ impl Monitor {
             probe.away_since.get_or_insert(self.now);
             return;
         }
-        let before = probe.identified.replace(status.clone());
+        let now = events::Observation {
+            status: status.clone(),
+            problems: probe.details.problems.clone(),
+        };
+        let before = probe.identified.replace(now.clone());
         let away = probe.away_since.take();
         let away = away.map(|since| self.now.saturating_duration_since(since));
         // Several nodes without data share the id 0.
         if is_counted || status.id == 0 {
-            for (style, text) in events::of_member(before.as_ref(), status, away) {
+            for (style, text) in events::of_member(before.as_ref(), &now, away) {
                 self.add_event(style, text);
             }
         }
@@ -693,8 +697,12 @@ impl Monitor {
     /// Forgets the previous cluster, as after a restore. Its ids, terms and indexes mean nothing in the new one.
     fn start_over(&mut self, cluster_id: &str) {
         for probe in self.probes.values_mut() {
-            probe.status.take_if(|it| it.cluster_id != cluster_id);
-            probe.identified.take_if(|it| it.cluster_id != cluster_id);
+            probe
+                .status
+                .take_if(|status| status.cluster_id != cluster_id);
+            probe
+                .identified
+                .take_if(|seen| seen.status.cluster_id != cluster_id);
         }
         let before = self.survey.take();
         self.names.clear();

@@ -25,8 +25,30 @@ const NO_LEADER: &str = "no leader replies";
 
 const OTHER_CLUSTER: &str = "another cluster has replaced the first one";
 
-/// The requests that fail if the leader is full.
-const GROWING: &str = "Writes that add data";
+/// The requests that fail.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failing {
+    All,
+    /// Those of this dashboard, which belongs to a cluster that is gone.
+    Own,
+    /// Those that need a leader.
+    Ordered,
+    Writes,
+    /// The writes that a full leader rejects.
+    Growing,
+}
+
+impl Failing {
+    fn words(self) -> &'static str {
+        match self {
+            Self::All => "All requests",
+            Self::Own => "Requests of this dashboard",
+            Self::Ordered => "Writes and consistent reads",
+            Self::Writes => "Writes",
+            Self::Growing => "Writes that add data",
+        }
+    }
+}
 
 /// Returns everything that the user should know, outages first.
 pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
@@ -103,35 +125,42 @@ pub(crate) fn style(severity: Severity) -> Style {
 }
 
 /// Returns the requests that fail, and the cause.
-fn outage(shared: &Shared) -> Option<(&'static str, String)> {
-    const ALL: &str = "All requests";
-    const ORDERED: &str = "Writes and consistent reads";
+fn outage(shared: &Shared) -> Option<(Failing, String)> {
     let monitor = &shared.monitor;
     match (&shared.canary.symptom, &monitor.silent) {
         _ if shared.rights.rejection().is_some() => return None,
-        (Some(Symptom::NoLeader), _) => return Some((ORDERED, NO_LEADER.to_owned())),
-        (Some(Symptom::Silence(_)), _) | (_, Some(_)) => return Some((ALL, NO_MEMBER.to_owned())),
+        (Some(Symptom::NoLeader), _) => return Some((Failing::Ordered, NO_LEADER.to_owned())),
+        (Some(Symptom::Silence(_)), _) | (_, Some(_)) => {
+            return Some((Failing::All, NO_MEMBER.to_owned()));
+        }
         (None, None) if shared.is_replaced() => {
-            return Some(("Requests of this dashboard", OTHER_CLUSTER.to_owned()));
+            return Some((Failing::Own, OTHER_CLUSTER.to_owned()));
         }
         (None, None) => {}
     }
     let survey = monitor.survey.as_ref()?;
     let Some(since) = monitor.failing else {
         let reason = survey.leader_status()?.read_only.clone()?;
-        return Some((GROWING, reason));
+        return Some((Failing::Growing, reason));
     };
     if monitor.electing.is_some() && monitor.since(since) < ELECTION {
         return None;
     }
     let may_read = survey.leader.is_some() && survey.voters_up >= survey.quorum();
     let cause = survey.findings().into_iter().next()?.problem.message;
-    Some((if may_read { "Writes" } else { ORDERED }, cause))
+    Some((
+        if may_read {
+            Failing::Writes
+        } else {
+            Failing::Ordered
+        },
+        cause,
+    ))
 }
 
 /// Returns whether no write at all can succeed. The keys on the screen may then be old, so nothing is "live".
 pub(crate) fn is_outage(shared: &Shared) -> bool {
-    outage(shared).is_some_and(|(requests, _)| requests != GROWING)
+    outage(shared).is_some_and(|(requests, _)| requests != Failing::Growing)
 }
 
 /// Returns the state of a list that follows its keys. `live` is the text for a healthy cluster.
@@ -149,7 +178,7 @@ pub(super) fn draw_banner(buffer: &mut Buffer, area: Rect, shared: &Shared) -> R
         return area;
     };
     let inner = inset(row, 1);
-    let mut line = format!("{requests} fail: {}", text::escape(cause));
+    let mut line = format!("{} fail: {}", requests.words(), text::escape(cause));
     if inner.width >= 60 {
         let cells = usize::from(inner.width) - HINT.len() - 2;
         line = format!("{}  {HINT}", text::pad(&line, cells));

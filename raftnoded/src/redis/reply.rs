@@ -45,6 +45,11 @@ impl Reply {
         Self::Error(format!("ERR {message}"))
     }
 
+    /// Returns the error of a later request of a command. `done` says what the earlier ones have changed.
+    pub(crate) fn after(error: &Error, done: &str) -> Self {
+        Self::Error(format!("{} {}; {done}", code_of(error), error.cause()))
+    }
+
     pub(crate) fn limit(message: impl std::fmt::Display) -> Self {
         Self::Limit(format!("ERR {message}"))
     }
@@ -227,22 +232,26 @@ pub(crate) enum Version {
     Three = 3,
 }
 
-/// Clients know some errors by their code: they wait after LOADING, and never retry after UNKNOWN.
 impl From<&Error> for Reply {
     fn from(error: &Error) -> Self {
-        if let Error::Rejected(rejection) = error {
-            return rejection.into();
+        match error {
+            Error::Rejected(rejection) => rejection.into(),
+            _ => Self::Error(format!("{} {error}", code_of(error))),
         }
-        let code = match error.code() {
-            _ if error.is_retryable() => "LOADING",
-            ErrorCode::OutcomeUnknown => "UNKNOWN",
-            _ if matches!(error, Error::ReplyErased { .. }) => "UNKNOWN",
-            ErrorCode::ReadOnly => "OOM",
-            ErrorCode::Unauthenticated => "NOAUTH",
-            ErrorCode::Forbidden => "NOPERM",
-            _ => "ERR",
-        };
-        Self::Error(format!("{code} {error}"))
+    }
+}
+
+/// Returns the first word of the reply. Clients act on it: they wait after LOADING, and never retry after UNKNOWN.
+fn code_of(error: &Error) -> &'static str {
+    match error.code() {
+        _ if error.is_retryable() => "LOADING",
+        ErrorCode::OutcomeUnknown | ErrorCode::SessionExpired => "UNKNOWN",
+        _ if matches!(error, Error::ReplyErased { .. }) => "UNKNOWN",
+        ErrorCode::ReadOnly | ErrorCode::QuotaExceeded => "OOM",
+        ErrorCode::WrongType => "WRONGTYPE",
+        ErrorCode::Unauthenticated => "NOAUTH",
+        ErrorCode::Forbidden => "NOPERM",
+        _ => "ERR",
     }
 }
 

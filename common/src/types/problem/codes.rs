@@ -310,6 +310,11 @@ impl ProblemCode {
         self.reporter() == Reporter::Member
     }
 
+    /// Returns the code as a part of a message, such as `[disk_full]`, for a reply that has no field for it.
+    pub fn tag(self) -> String {
+        format!("[{}]", self.as_str())
+    }
+
     /// Returns whether a member with this problem rejects writes that add data.
     pub fn rejects_writes(self) -> bool {
         matches!(self, Self::DiskFull | Self::MemoryFull | Self::VotersFull)

@@ -6,6 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::MemberStatus;
+
 pub use codes::ProblemCode;
 
 /// How serious a [`Problem`] is.
@@ -72,6 +74,63 @@ impl Problem {
         self.remedy = None;
         self
     }
+
+    /// Returns the problem as `alarms` and `notices` of a [`MemberStatus`] have it.
+    pub fn sentence(&self) -> String {
+        use ProblemCode::*;
+
+        let message = &self.message;
+        if self.code.rejects_writes() {
+            return format!("rejects writes: {message}");
+        }
+
+        let Some(remedy) = &self.remedy else {
+            return message.clone();
+        };
+
+        // The problem's code decides whether the sentence includes the remedy, and with which punctuation.
+        match self.code {
+            DiskLow
+            | SnapshotPostponed
+            | WaitsForDisk
+            | DiskHangs
+            | FsyncOff
+            | FileDamaged
+            | Repairing
+            | ComparisonFailed
+            | EraseFailed
+            | Erasing
+            | NoContact
+            | SnapshotRefused
+            | UpgradeFailed
+            | CertificateShortLived
+            | CertificateUnusable
+            | QuotaNearLimit
+            | BackupRetentionFailed
+            | BackupPaused => message.clone(),
+            DiskFullAtStart | LogLost | DataDisputed | ClockSkew | NameUnresolved
+            | ConnectionLimit => {
+                format!("{message}: {remedy}")
+            }
+            SecondCluster => format!("{message}. {remedy}"),
+            _ => self.to_string(),
+        }
+    }
+}
+
+impl MemberStatus {
+    /// Fills `alarms`, `notices` and `read_only`.
+    pub fn describe(&mut self, problems: &[Problem]) {
+        for problem in problems {
+            match problem.severity {
+                Severity::Notice => self.notices.push(problem.sentence()),
+                Severity::Problem | Severity::Outage => self.alarms.push(problem.sentence()),
+            }
+            if problem.code.rejects_writes() {
+                self.read_only = Some(problem.message.clone());
+            }
+        }
+    }
 }
 
 impl fmt::Display for Problem {
@@ -88,6 +147,26 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_status_has_a_sentence_for_each_problem() {
+        let mut status = MemberStatus::default();
+        status.describe(&[
+            Problem::new(ProblemCode::MemoryFull, "memory is full"),
+            Problem::new(ProblemCode::SnapshotTooLarge, "--max-memory is 1 MiB"),
+            Problem::new(ProblemCode::LogLost, "n1 has lost entries"),
+            Problem::new(ProblemCode::BackupPaused, "it is paused"),
+        ]);
+
+        let alarms = [
+            "rejects writes: memory is full",
+            "--max-memory is 1 MiB; delete keys, or give this member more memory",
+            "n1 has lost entries: replace it",
+        ];
+        assert_eq!(status.alarms, alarms);
+        assert_eq!(status.notices, ["it is paused"]);
+        assert_eq!(status.read_only.as_deref(), Some("memory is full"));
+    }
 
     #[test]
     fn each_code_survives_json() {

@@ -166,8 +166,8 @@ impl Survey {
         {
             let narrower = grant::explain_write(&error, (&route.from.namespace, &key));
             let failure = narrower.unwrap_or_else(|| error.into());
-            let message = format!("key {} cannot be deleted: {failure}", excerpt(&key));
-            return Err(failure.with_message(message));
+            let key = excerpt(&key);
+            return Err(failure.reworded(|cause| format!("key {key} cannot be deleted: {cause}")));
         }
         if exists && job.args.on_conflict == OnConflict::Fail && !job.args.dry_run {
             return Err(conflict(&item.key, route));

@@ -187,7 +187,10 @@ fn refused(error: Error) -> Failure {
     let failure = Failure::from(error);
     let hint = failure.hint().unwrap_or_default();
     failure
-        .retold(format!("its settings cannot be applied: {failure}"))
+        .retold(format!(
+            "its settings cannot be applied: {}",
+            failure.cause()
+        ))
         .with_hint(Hint::lines([
             hint,
             "an export without --settings has only the keys".into(),

@@ -42,10 +42,7 @@ impl Unit {
             _ => self.range((line(items.first()), line(items.last()))),
         };
         let failure = narrower_grant(items, &error).unwrap_or_else(|| error.into());
-        let hint = failure.hint().unwrap_or_default();
-        failure
-            .retold(format!("{place}: {failure}"))
-            .with_hint(hint)
+        failure.reworded(|cause| format!("{place}: {cause}"))
     }
 }
 

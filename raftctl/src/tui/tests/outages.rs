@@ -1,6 +1,6 @@
 //! The banner, the list of problems, and the warning signs on the overview.
 
-use common::types::{Disk, MemberDetails};
+use common::types::{Disk, MemberDetails, Problem, ProblemCode};
 
 use super::*;
 use crate::tui::{
@@ -293,6 +293,10 @@ fn the_overview_shows_what_is_full_and_tells_long_names_apart() {
             });
             let mut details = MemberDetails::default();
             (details.memory_bytes, details.max_memory_bytes) = (1 << 30, 1 << 30);
+            if status.id == 2 {
+                details.problems =
+                    vec![Problem::new(ProblemCode::MemoryFull, "its memory is full")];
+            }
             it.dashboard
                 .shared
                 .monitor

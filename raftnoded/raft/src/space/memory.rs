@@ -535,8 +535,6 @@ mod tests {
         }
         space.resident.store(900 * MIB, Relaxed);
         assert!(space.read_only().unwrap().contains("the process takes"));
-        let full = space.full();
-        assert_eq!(common::compat::code_of_read_only(&full.message), full.code);
     }
 
     #[test]

@@ -64,24 +64,3 @@ fn with_figures(code: ProblemCode, what: &str, disk: &Disk) -> Problem {
     );
     Problem::new(code, message)
 }
-
-#[cfg(test)]
-mod tests {
-    use common::compat;
-
-    use super::*;
-
-    #[test]
-    fn released_clients_recognize_why_a_write_is_rejected() {
-        let disk = Disk::new(&std::env::temp_dir(), None).unwrap();
-        let voters = voters_full(&["n1".to_owned()], 2);
-        for problem in [
-            disk_full(&disk),
-            log_waits(&disk),
-            store_waits(&disk),
-            voters,
-        ] {
-            assert_eq!(compat::code_of_read_only(&problem.message), problem.code);
-        }
-    }
-}

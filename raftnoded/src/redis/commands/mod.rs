@@ -207,17 +207,7 @@ pub(crate) fn plan_scripted(
     namespace: &str,
     request: Request,
 ) -> Plan<Scripted> {
-    let (_, handler) = find(&request).map_err(|error| match error {
-        // Libraries look for these words.
-        Reply::Error(text) if text.starts_with("ERR unknown command") => Reply::error(format!(
-            "Unknown Redis command called from script: {}",
-            &text[4..]
-        )),
-        Reply::Error(text) if text.starts_with("ERR wrong number") => {
-            Reply::error("Wrong number of args calling Redis command from script")
-        }
-        error => error,
-    })?;
+    let (_, handler) = look_up(&request).map_err(Unfit::in_script)?;
     if matches!(handler, Handler::Script) {
         return Ok(Scripted::Other(request));
     }
@@ -255,27 +245,64 @@ pub(crate) fn row_of(name: &[u8]) -> Option<&'static Row> {
 
 /// Looks a command up, and checks the number of its arguments.
 pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> {
+    look_up(request).map_err(Reply::from)
+}
+
+fn look_up(request: &Request) -> Result<(&'static str, Handler), Unfit> {
     let given = request.first().map_or(&b""[..], |name| name);
     let Some(&(name, arity, handler, ..)) = row_of(given) else {
-        let name = option(given);
-        let name = name.escape_debug();
-        return Err(Reply::error(format!(
-            "unknown command '{name}': raftnode does not support it"
-        )));
+        return Err(Unfit::Unknown(option(given).escape_debug().to_string()));
     };
     let count = i64::try_from(request.len()).unwrap_or(i64::MAX);
     if count != arity && (arity > 0 || count < -arity) {
-        return Err(wrong_number(name));
+        return Err(Unfit::WrongNumber(name));
     }
     let is_setting = matches!(handler, Handler::Session(_)) || name == "info";
     let sizes = request.iter().map(|part| part.len() + 1);
     if is_setting && !matches!(name, "echo" | "ping") && sizes.sum::<usize>() > MAX_SETTING_BYTES {
-        let name = name.to_uppercase();
-        return Err(Reply::error(format!(
-            "{name} has at most {MAX_SETTING_BYTES} bytes"
-        )));
+        return Err(Unfit::TooLong(name));
     }
     Ok((name, handler))
+}
+
+/// Why a request fits no command. Each variant has the name of the command.
+enum Unfit {
+    Unknown(String),
+    WrongNumber(&'static str),
+    TooLong(&'static str),
+}
+
+impl Unfit {
+    /// Returns the error in the words that Redis has for scripts. Libraries look for them.
+    fn in_script(self) -> Reply {
+        match self {
+            Self::Unknown(name) => Reply::error(format!(
+                "Unknown Redis command called from script: {}",
+                unknown_command(&name)
+            )),
+            Self::WrongNumber(_) => {
+                Reply::error("Wrong number of args calling Redis command from script")
+            }
+            Self::TooLong(_) => self.into(),
+        }
+    }
+}
+
+impl From<Unfit> for Reply {
+    fn from(unfit: Unfit) -> Self {
+        match unfit {
+            Unfit::Unknown(name) => Self::error(unknown_command(&name)),
+            Unfit::WrongNumber(name) => wrong_number(name),
+            Unfit::TooLong(name) => {
+                let name = name.to_uppercase();
+                Self::error(format!("{name} has at most {MAX_SETTING_BYTES} bytes"))
+            }
+        }
+    }
+}
+
+fn unknown_command(name: &str) -> String {
+    format!("unknown command '{name}': raftnode does not support it")
 }
 
 /// Returns the reply to TIME.

@@ -110,12 +110,12 @@ pub(super) async fn set_notifications(
 
 /// Returns the error for a namespace that was not emptied, after the others in `emptied` were.
 fn partly_flushed(error: &Error, emptied: &[&str]) -> Reply {
-    match Reply::from(error) {
-        Reply::Error(text) if !emptied.is_empty() => Reply::Error(format!(
-            "{}; these namespaces were already emptied: {}",
-            text.replace("; nothing was changed", ""),
-            emptied.join(", ")
-        )),
-        reply => reply,
+    if emptied.is_empty() {
+        return error.into();
     }
+    let done = format!(
+        "these namespaces were already emptied: {}",
+        emptied.join(", ")
+    );
+    Reply::after(error, &done)
 }

@@ -3,7 +3,7 @@
 //! Other commands run in between, so this is not for transactions and scripts.
 
 use common::{
-    Rejection,
+    Error, Rejection,
     protocol::{Answer, Mutation, Step, StepResult},
 };
 
@@ -41,33 +41,33 @@ pub(super) async fn shrink(
     mut whole: Step,
     bytes: usize,
 ) -> Outcome<StepResult> {
+    let backend = context.backend().clone();
     let (mut is_last, mut removed) = (false, 0);
     loop {
-        match take(context, if is_last { &whole } else { &part }, bytes).await {
-            Ok(StepResult::Mutated(Answer::Shrunk(count, has_more))) => {
+        let step = if is_last { &whole } else { &part };
+        let run = backend.pipeline.run(vec![step.clone()], bytes, None);
+        let result = match context.attend(run).await? {
+            Ok(mut results) => results.pop().ok_or_else(mismatch)?,
+            Err(error) if removed > 0 => return Err(stopped(&error, removed)),
+            Err(error) => return Err(error.into()),
+        };
+
+        match result {
+            StepResult::Mutated(Answer::Shrunk(count, has_more)) => {
                 removed += count.cast_signed();
                 is_last = !has_more;
                 lower_limit(&mut part, count);
                 lower_limit(&mut whole, count);
             }
-            Ok(StepResult::Mutated(Answer::Number(count))) => {
+            StepResult::Mutated(Answer::Number(count)) => {
                 return Ok(StepResult::Mutated(Answer::Number(removed + count)));
             }
-            Ok(StepResult::Rejected(rejection)) if removed > 0 => {
-                return Err(stopped((&rejection).into(), removed));
+            StepResult::Rejected(rejection) if removed > 0 => {
+                return Err(stopped(&rejection.into(), removed));
             }
-            Err(Failed::Reply(error)) if removed > 0 => return Err(stopped(error, removed)),
-            other => return other,
+            other => return Ok(other),
         }
     }
-}
-
-async fn take(context: &mut Context<'_>, step: &Step, bytes: usize) -> Outcome<StepResult> {
-    let backend = context.backend().clone();
-    let mut results = context
-        .attend(backend.pipeline.run(vec![step.clone()], bytes, None))
-        .await??;
-    Ok(results.pop().ok_or_else(mismatch)?)
 }
 
 fn lower_limit(step: &mut Step, removed: u64) {
@@ -82,10 +82,6 @@ fn lower_limit(step: &mut Step, removed: u64) {
 }
 
 /// Adds the effect of the earlier parts to an error.
-fn stopped(mut error: Reply, removed: i64) -> Failed {
-    if let Reply::Error(text) = &mut error {
-        let cause = text.replace("; nothing was changed", "");
-        *text = format!("{cause}; {removed} elements were already removed");
-    }
-    error.into()
+fn stopped(error: &Error, removed: i64) -> Failed {
+    Reply::after(error, &format!("{removed} elements were already removed")).into()
 }

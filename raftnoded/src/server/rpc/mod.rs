@@ -218,7 +218,7 @@ async fn check(
     let sender = sender.map_err(|error| match error {
         Error::Unauthenticated { message } => HelloReply::Unauthenticated { message },
         error => {
-            let reason = error.to_string().replace("; nothing was changed", "");
+            let reason = error.cause();
             busy(format!("the token cannot be checked now: {reason}"))
         }
     })?;

@@ -260,7 +260,7 @@ impl AuditLog {
                     .map_err(internal)?
                     .map_err(|error| Error::StorageFailed {
                         reason: format!(
-                            "{} cannot write to its audit log {}: {error}; nothing was changed. Make room \
+                            "{} cannot write to its audit log {}: {error}; so it refuses the request. Make room \
                              for the file, or check its permissions",
                             self.member,
                             file.display()

@@ -14,7 +14,6 @@ use std::{
 
 use common::{
     Error,
-    compat::WAITS_FOR_DISK,
     types::{Problem, ProblemCode, Role},
 };
 use parking_lot::Mutex;
@@ -24,6 +23,8 @@ use tokio_util::{
 };
 
 use super::replica::Replica;
+
+const WAITS_FOR_DISK: &str = "waits for disk space to start";
 
 /// A stage of the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +112,7 @@ impl Lifecycle {
     }
 
     /// Says why the member has no state yet. A secured member cannot check a token without one, so this is all that
-    /// `health` learns from it.
+    /// `health` learns from it. The text therefore has the code of a problem that needs the operator.
     fn why_not_started(&self) -> String {
         let reason = match *self.stage.lock() {
             Stage::FindingCluster if self.is_joining() => {
@@ -122,7 +123,10 @@ impl Lifecycle {
             }
             Stage::Loading => "is starting, and reads its data",
             Stage::Repairing(_) => "repairs its damaged state from the other members",
-            Stage::WaitingForSpace => WAITS_FOR_DISK,
+            Stage::WaitingForSpace => {
+                let code = ProblemCode::WaitsForDisk.tag();
+                return format!("{} {WAITS_FOR_DISK} {code}", self.name);
+            }
         };
         format!("{} {reason}", self.name)
     }

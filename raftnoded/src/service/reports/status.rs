@@ -2,10 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use common::{
-    compat,
-    types::{Disk, MemberDetails, MemberStatus, Problem},
-};
+use common::types::{Disk, MemberDetails, MemberStatus, Problem};
 
 use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
@@ -125,7 +122,7 @@ impl StatusReport {
             fill(&mut status, replica);
         }
         let problems = self.problems.collect(&status);
-        compat::describe(&problems, &mut status);
+        status.describe(&problems);
         (status, problems)
     }
 

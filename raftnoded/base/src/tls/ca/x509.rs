@@ -210,7 +210,7 @@ impl Validity {
 
 #[cfg(test)]
 mod tests {
-    use common::{compat, types::Severity};
+    use common::types::Severity;
 
     use super::*;
 
@@ -220,7 +220,7 @@ mod tests {
         let on_day = |day, days| {
             let (start, end) = (0, days * DAY);
             let problem = Validity { start, end }.problem(day * DAY, "it", "renew")?;
-            Some((problem.severity, compat::sentence(&problem)))
+            Some((problem.severity, problem.sentence()))
         };
         let alarm = |text: &str| Some((Severity::Problem, text.to_owned()));
         assert_eq!(on_day(76, 90), None);

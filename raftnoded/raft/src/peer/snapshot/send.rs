@@ -8,7 +8,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{compat, transport::Connection, types::TransferDirection};
+use common::{
+    transport::Connection,
+    types::{ProblemCode, TransferDirection},
+};
 use futures::StreamExt;
 use raftnoded_base::engine::View;
 use tokio::time::sleep;
@@ -94,7 +97,7 @@ impl Link {
                 io::Error::other(message),
             ),
             Ok(SnapshotReply::Failed { message }) => (
-                self.catch_up(|state| state.refusal(compat::code_of(&message))),
+                self.catch_up(|state| state.refusal(ProblemCode::SnapshotRefused)),
                 io::Error::other(message),
             ),
             Err(error) => (Obstacle::Broken(error.to_string()), error),
