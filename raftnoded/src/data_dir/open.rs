@@ -11,7 +11,6 @@ use raftnoded_base::{
         failure::{DATA, Failure, SETTINGS},
         shell,
     },
-    wal::REPLACE,
 };
 use raftnoded_raft::{log::LogStore, machine::files::SnapshotFiles};
 use raftnoded_state::state_machine;
@@ -68,28 +67,24 @@ pub(crate) fn salvage_advice(path: &Path) -> String {
 
 /// Replaces the advice to join the other members if there are none. The layers that give it do not know the cluster.
 pub(crate) fn advise_sole_member(failure: Failure, path: &Path) -> Failure {
-    let message = failure.to_string();
-    if !message.contains(REPLACE) {
+    if !failure.advises_replacement() {
         return failure;
     }
     let alone = format!(
         "keep this data directory, and restore a backup into a new one with `raftnoded restore`. {}",
         salvage_advice(path)
     );
-    let message = match Identity::read(path)
-        .ok()
-        .flatten()
-        .and_then(|it| it.membership)
-    {
+
+    let identity = Identity::read(path).ok().flatten();
+    match identity.and_then(|identity| identity.membership) {
         // Only others can have shown that its data differs, even if it does not know them.
-        Some(known) if known.differs => return failure,
+        Some(known) if known.differs => failure,
         Some(known) if known.peers.len() == 1 || known.is_solitary() => {
-            message.replace(REPLACE, &alone)
+            failure.instead_of_replacement(&alone)
         }
-        Some(_) => return failure,
-        None => format!("{message}. If there are no others, {alone}"),
-    };
-    Failure::new(failure.exit_code, message)
+        Some(_) => failure,
+        None => failure.followed_by(format!("If there are no others, {alone}")),
+    }
 }
 
 /// Checks that this program has a store.

@@ -12,12 +12,9 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use raftnoded_base::{
-    process::{
-        disk,
-        failure::{DATA, Failure, REMOVED},
-    },
-    wal::REPLACE,
+use raftnoded_base::process::{
+    disk,
+    failure::{DATA, Failure, REMOVED},
 };
 use raftnoded_raft::{
     JoinGrant, JoinRequest, RaftMember, RequiredLevel, StopReason, Timeouts, announce_difference,
@@ -273,10 +270,10 @@ impl Node {
                 let message = format!(
                     "member {} has taken part in its cluster, but its log in {path} is gone; it must \
                      not come back under its old id, because it has forgotten its votes: put the log \
-                     back, or {REPLACE}",
+                     back, or",
                     own.node
                 );
-                return Err(Failure::new(DATA, message));
+                return Err(Failure::replace_member(message));
             }
             None => log.set_owner(own).await.map_err(Failure::log)?,
         }
@@ -382,9 +379,9 @@ impl Node {
                 let message = format!(
                     "member {id} holds other data than the majority of its cluster, for example because \
                      disks were rolled back. {path} may have the only copy of some writes. The member \
-                     must not come back under its old id, so {REPLACE}. {WITHOUT_LEADER}"
+                     must not come back under its old id, so"
                 );
-                Failure::new(DATA, message)
+                Failure::replace_member(message).followed_by(WITHOUT_LEADER)
             }
 
             StopReason::Outdated { witness } => {
@@ -393,10 +390,9 @@ impl Node {
                     "member {id} leads, but member {witness} shows that the members have changed since. So {path} is \
                      from an earlier time, for example from an old image of the machine. It may have the only copy \
                      of the writes since this start: `raftnoded extract` prints them. The member must not come back \
-                     under its old id, so {REPLACE}. {WITHOUT_LEADER}. If you want the whole cluster back at that \
-                     time, stop all members, and run it here"
+                     under its old id, so"
                 );
-                Failure::new(DATA, message)
+                Failure::replace_member(message).followed_by(WITHOUT_LEADER).followed_by("If you want the whole cluster back at that time, stop all members, and run it here")
             }
 
             // The remaining reasons are not stored, so they do not bar a later start by themselves.
@@ -462,15 +458,14 @@ impl Node {
         let message = format!(
             "the log of member {} in {} lacks entry {} of term {}, which was in it{}: it was truncated, \
              an older copy was put in its place, or the disk lost what it had synced. The member must \
-             not come back under its old id, because it has forgotten its votes: put the log back, or \
-             {REPLACE}. {WITHOUT_LEADER}",
+             not come back under its old id, because it has forgotten its votes: put the log back, or",
             membership.map_or(0, |membership| membership.node_id),
             path.display(),
             entry.index,
             entry.term,
             says(by)
         );
-        Failure::new(DATA, message)
+        Failure::replace_member(message).followed_by(WITHOUT_LEADER)
     }
 }
 

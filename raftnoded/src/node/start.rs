@@ -12,7 +12,7 @@ use raftnoded_base::{
         memory, simulated,
         tasks::restarting,
     },
-    wal::{self, REPLACE},
+    wal,
 };
 use raftnoded_raft::{
     Compaction, FreeSpace, MemorySpace, RaftMember, RequiredLevel, SetAside, Settings, clock,
@@ -189,12 +189,9 @@ impl Node {
             let failure = match self.open_log(membership, log_failure.clone()).await {
                 Ok(opened) => break opened,
                 Err(failure) if failure.is_damage && has_repaired => {
-                    return Err(Failure::new(
-                        DATA,
-                        format!(
-                            "{failure}. This log was just written, so the disk is probably failing; {REPLACE}"
-                        ),
-                    ));
+                    return Err(Failure::replace_member(format!(
+                        "{failure}. This log was just written, so the disk is probably failing;"
+                    )));
                 }
                 Err(failure) if failure.is_damage => self
                     .repair_log(&failure.to_string(), membership)

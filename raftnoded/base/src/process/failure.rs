@@ -1,6 +1,6 @@
 //! Why the process ends: a message for the operator, and an exit code.
 
-use std::{borrow::Borrow, fmt::Display, io, path::Path};
+use std::{borrow::Borrow, fmt::Display, io, ops::Range, path::Path};
 
 use super::disk::may_get_space;
 
@@ -15,6 +15,11 @@ pub const REJECTED: u8 = 5;
 /// This member was removed from its cluster.
 pub const REMOVED: u8 = 6;
 
+/// The advice for a member that cannot continue with its data.
+const REPLACE: &str = "replace the member: keep this data directory, and start the member with a new --data-dir, \
+                       --join and --rejoin, so that it gets its data from the others; a closed cluster also needs \
+                       the --token of `raftctl members invite`";
+
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
@@ -23,6 +28,8 @@ pub struct Failure {
     lacks_space: bool,
     /// Whether the files of the state or the log are damaged. The message then has no remedy, because a repair may follow.
     pub is_damage: bool,
+    /// Where the message advises to replace the member, if it does.
+    replacement: Option<Range<usize>>,
 }
 
 impl Failure {
@@ -32,6 +39,7 @@ impl Failure {
             exit_code,
             lacks_space: false,
             is_damage: false,
+            replacement: None,
         }
     }
 
@@ -41,6 +49,44 @@ impl Failure {
             is_damage: true,
             ..Self::new(DATA, message)
         }
+    }
+
+    /// Returns a failure whose message continues with the advice to replace the member. So `start` ends with words
+    /// such as "put it back, or".
+    pub fn replace_member(start: impl Display) -> Self {
+        let message = format!("{start} {REPLACE}");
+        Self {
+            replacement: Some(message.len() - REPLACE.len()..message.len()),
+            ..Self::new(DATA, message)
+        }
+    }
+
+    /// Returns whether the message advises to replace the member, which needs other members.
+    pub fn advises_replacement(&self) -> bool {
+        self.replacement.is_some()
+    }
+
+    /// Gives other advice instead of that to replace the member.
+    pub fn instead_of_replacement(mut self, advice: &str) -> Self {
+        if let Some(replacement) = self.replacement.take() {
+            self.message.replace_range(replacement, advice);
+        }
+        self
+    }
+
+    /// Adds text to the start of the message.
+    pub fn preceded_by(mut self, start: &str) -> Self {
+        self.message.insert_str(0, start);
+        if let Some(replacement) = &mut self.replacement {
+            *replacement = replacement.start + start.len()..replacement.end + start.len();
+        }
+        self
+    }
+
+    /// Adds a sentence to the message.
+    pub fn followed_by(mut self, sentence: impl Display) -> Self {
+        self.message = format!("{}. {sentence}", self.message);
+        self
     }
 
     /// Notes whether only a full disk has caused the failure.
@@ -81,5 +127,25 @@ impl Failure {
             ),
         )
         .for_lack_of_space(may_get_space(reason))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_advice_takes_the_place_of_the_replacement() {
+        let failure = Failure::replace_member("put the log back, or")
+            .preceded_by("cannot start: ")
+            .followed_by("The files are unchanged");
+        assert!(failure.advises_replacement());
+
+        let failure = failure.instead_of_replacement("restore a backup");
+        assert!(!failure.advises_replacement());
+        assert_eq!(
+            failure.to_string(),
+            "cannot start: put the log back, or restore a backup. The files are unchanged"
+        );
     }
 }

@@ -7,12 +7,6 @@ use rustix::io::Errno;
 
 use crate::process::disk::may_get_space;
 
-/// The advice for a member that cannot continue with its data.
-pub const REPLACE: &str = "replace the member: keep this data directory, and start the member \
-                                  with a new --data-dir, --join and --rejoin, so that it gets its \
-                                  data from the others; a closed cluster also needs the --token \
-                                  of `raftctl members invite`";
-
 /// Why a log cannot be opened. Only [`Io`](Self::Io) may leave changes.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {

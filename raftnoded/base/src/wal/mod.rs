@@ -97,7 +97,6 @@ use writer::{Shared, Writer};
 
 use crate::limits::MAX_PAYLOAD;
 
-pub use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Record, RecordPosition, RecordRef, encoded_size};
 pub use recovery::inspect;

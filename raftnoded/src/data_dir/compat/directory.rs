@@ -191,16 +191,22 @@ impl<'a> Migration<'a> {
     }
 
     fn failed(&self, error: &(dyn std::error::Error + 'static)) -> Failure {
-        // Other errors have their own advice.
-        let advice = match error.is::<io::Error>() {
-            true => "; check the free disk space and the permissions, then try again",
-            false => "",
+        let failure = match error.downcast_ref::<Failure>() {
+            Some(failure) if failure.advises_replacement() => failure.clone(),
+            _ if error.is::<io::Error>() => {
+                let advice = "check the free disk space and the permissions, then try again";
+                Failure::new(DATA, format!("{error}; {advice}"))
+            }
+            // Other errors have their own advice.
+            _ => Failure::new(DATA, error),
         };
-        let message = format!(
-            "cannot migrate {} from the prerelease (before raftnode 0.1): {error}{advice}. The old files are unchanged",
-            self.data_dir.display()
-        );
-        Failure::new(DATA, message)
+
+        let path = self.data_dir.display();
+        failure
+            .preceded_by(&format!(
+                "cannot migrate {path} from the prerelease (before raftnode 0.1): "
+            ))
+            .followed_by("The old files are unchanged")
     }
 }
 

@@ -14,7 +14,8 @@ use std::{
 use bytes::Buf;
 use raftnoded_base::{
     engine::Engine,
-    wal::{self, Done, REPLACE, RecordRef, Wal},
+    process::failure::Failure,
+    wal::{self, Done, RecordRef, Wal},
 };
 use raftnoded_raft::types::MemberId;
 use raftnoded_state::state_machine::{self, Position};
@@ -90,11 +91,11 @@ impl<'a> OldLog<'a> {
 
             // An entry out of sequence, or a purge beyond the state, means that needed entries are lost.
             (BLANK | COMMAND | MEMBERSHIP | PURGE, Some(_)) => {
-                return Err(format!(
+                return Err(Failure::replace_member(format!(
                     "entries up to index {} are missing between the state and the log. Put the \
-                     lost files back, or {REPLACE}",
+                     lost files back, or",
                     record.index
-                )
+                ))
                 .into());
             }
 
@@ -137,11 +138,10 @@ impl<'a> OldLog<'a> {
         if is_own && membership.must_hold.is_none_or(holds) {
             return Ok(());
         }
-        Err(format!(
-            "the log in {} is missing, incomplete, or another member's. Put the right log back, or \
-             {REPLACE}",
+        Err(Failure::replace_member(format!(
+            "the log in {} is missing, incomplete, or another member's. Put the right log back, or",
             self.directory.display()
-        )
+        ))
         .into())
     }
 
@@ -193,7 +193,7 @@ fn for_each(
     });
     visited?;
     match read {
-        Err(error) if error.is_damage() => Err(format!("{error}; {}", wal::REPLACE).into()),
+        Err(error) if error.is_damage() => Err(Failure::replace_member(format!("{error};")).into()),
         read => Ok(read?),
     }
 }

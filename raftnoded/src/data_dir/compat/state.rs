@@ -14,7 +14,7 @@ use std::{
 use common::snapshot::SnapshotReader;
 use raftnoded_base::{
     engine::{Batch, Engine, Record},
-    wal::REPLACE,
+    process::failure::Failure,
 };
 use raftnoded_raft::machine::files::SnapshotFiles;
 use raftnoded_state::state_machine::{
@@ -65,8 +65,9 @@ impl OldState<'_> {
         let file = self.data_dir.join("snapshot/current.snap");
         if self.store == Store::Memory && file.try_exists()? {
             let path = file.display();
-            self.load(File::open(&file)?, &*engine)
-                .map_err(|error| format!("{path} cannot be used: {error}; {REPLACE}"))?;
+            self.load(File::open(&file)?, &*engine).map_err(|error| {
+                Failure::replace_member(format!("{path} cannot be used: {error};"))
+            })?;
         }
         convert(&*engine, sessions)?;
         Ok(engine)

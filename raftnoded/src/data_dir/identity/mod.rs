@@ -30,12 +30,9 @@ use std::{
 use clap::ValueEnum;
 use common::{token::KeyHash, types::FeatureLevel};
 use parking_lot::Mutex;
-use raftnoded_base::{
-    process::{
-        failure::{DATA, Failure},
-        private_file,
-    },
-    wal::REPLACE,
+use raftnoded_base::process::{
+    failure::{DATA, Failure},
+    private_file,
 };
 use raftnoded_raft::{
     RequiredLevel,
@@ -219,18 +216,18 @@ impl Identity {
                     return require_finished(directory).map(|()| None);
                 }
                 let message = format!(
-                    "{} is missing, although the directory contains a log: put it back, or {REPLACE}",
+                    "{} is missing, although the directory contains a log: put it back, or",
                     path.display()
                 );
-                return Err(Failure::new(DATA, message));
+                return Err(Failure::replace_member(message));
             }
             bytes => bytes.map_err(Failure::io("read", &path))?,
         };
         let damaged = |reason: &dyn std::fmt::Display| {
             let path = path.display();
-            let message =
-                format!("{path} is damaged: {reason}. Put a copy of it back, or {REPLACE}");
-            Failure::new(DATA, message)
+            Failure::replace_member(format!(
+                "{path} is damaged: {reason}. Put a copy of it back, or"
+            ))
         };
         let text = String::from_utf8(bytes).map_err(|_| damaged(&"it is not text"))?;
 
@@ -423,11 +420,10 @@ impl DataDirectory {
         }
         if store != found.store {
             let message = format!(
-                "the data directory {path} was created with --store {}; start with that. To use {store}, \
-                 {REPLACE}",
+                "the data directory {path} was created with --store {}; start with that. To use {store},",
                 found.store
             );
-            return Err(Failure::new(DATA, message));
+            return Err(Failure::replace_member(message));
         }
 
         // Remember the level that the file requires, so that no later write lowers it.

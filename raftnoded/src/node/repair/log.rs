@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Instant};
 
 use raftnoded_base::{
     process::failure::{DATA, Failure},
-    wal::{self, REPLACE},
+    wal,
 };
 use raftnoded_raft::{
     log::{LogStore, damaged::DamagedLog},
@@ -151,10 +151,9 @@ fn check(
     } else {
         return Ok(());
     };
-    Err(Failure::new(
-        DATA,
-        format!("{damage}. {reason}. The files are unchanged: {REPLACE}"),
-    ))
+    Err(Failure::replace_member(format!(
+        "{damage}. {reason}. The files are unchanged:"
+    )))
 }
 
 #[cfg(test)]

@@ -25,7 +25,6 @@ use raftnoded_base::{
         memory,
         thresholds::reserve,
     },
-    wal::REPLACE,
 };
 use raftnoded_raft::{
     FreeSpace, MemorySpace, Repairing, Timeouts,
@@ -122,10 +121,10 @@ impl Node {
             marks.end()?;
             let message = format!(
                 "{damage}. The member has repaired its state {MAX_REPAIRS} times within a day, so its disk or \
-                 memory is probably failing. Repair the machine, then delete {} and start again. Or {REPLACE}",
+                 memory is probably failing. Repair the machine, then delete {} and start again. Or",
                 Repairs::path(files).display()
             );
-            return Err(Failure::new(DATA, message));
+            return Err(Failure::replace_member(message));
         }
 
         let store = self.identity.store;
@@ -272,17 +271,15 @@ fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
 /// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.
 fn unrepaired(part: &str, damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
     let restore = "put back a copy of the file, or restore a backup into a new --data-dir with `raftnoded restore`";
-    let message = match reasons {
-        None => format!(
+    let failure = match reasons {
+        None => Failure::new(DATA, format!(
             "{damage}. There is no other member to repair the {part} from. The files are unchanged: keep them, \
              and {restore}"
-        ),
-        Some(reasons) => format!(
+        )),
+        Some(reasons) => Failure::replace_member(format!(
             "{damage}. The repair has failed, because no other member has sent its state ({reasons}). The \
-             files are unchanged. Start again when another member works, or {REPLACE}. If all members are \
-             damaged, keep their files, and {restore}"
-        ),
+             files are unchanged. Start again when another member works, or"
+        )).followed_by(format!("If all members are damaged, keep their files, and {restore}")),
     };
-    let advice = open::salvage_advice(data_dir);
-    Failure::new(DATA, format!("{message}. {advice}"))
+    failure.followed_by(open::salvage_advice(data_dir))
 }

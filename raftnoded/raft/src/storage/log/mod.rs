@@ -75,7 +75,7 @@ use index::{Index, record};
 use raftnoded_base::process::failpoint::{self, Switch};
 use raftnoded_base::{
     process::failure::{DATA, Failure},
-    wal::{Done, OpenError, Options, REPLACE, RecordPosition, RecordRef, Wal},
+    wal::{Done, OpenError, Options, RecordPosition, RecordRef, Wal},
 };
 use raftnoded_state::state_machine;
 pub use raw::RawEntry;
@@ -203,9 +203,9 @@ impl LogStore {
             // The visitor has refused a record.
             OpenError::Unwanted { path, offset } => {
                 let path = path.display();
-                let message =
-                    format!("log segment {path} is damaged at offset {offset}: {fault}; {REPLACE}");
-                Failure::new(DATA, message)
+                Failure::replace_member(format!(
+                    "log segment {path} is damaged at offset {offset}: {fault};"
+                ))
             }
             error if error.is_damage() => Failure::damage(error),
             error => Failure::new(DATA, &error).for_lack_of_space(error.lacks_space()),

@@ -26,7 +26,6 @@ use raftnoded_base::{
         page_cache::{self, Uncached},
         release::Obsolete,
     },
-    wal::REPLACE,
 };
 use raftnoded_state::state_machine::{self, FormatError, SnapshotError, SnapshotWriter};
 use tempfile::{NamedTempFile, TempPath};
@@ -143,7 +142,7 @@ impl SnapshotFiles {
                     Failure::new(DATA, format!("{message}. {advice}"))
                 }
                 SnapshotError::Format(_) => Failure::damage(message),
-                _ => Failure::new(DATA, format!("{message}; {REPLACE}")),
+                _ => Failure::replace_member(format!("{message};")),
             }
         })?;
 
