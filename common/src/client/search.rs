@@ -21,7 +21,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use super::{link::Link, route::Router};
 use crate::{
     error::Error,
-    transport::{AwaitLeader, FORWARDING, Hello, Service, Welcome},
+    transport::{AwaitLeader, Hello, Service, Welcome},
     types::{Leader, NodeId},
 };
 
@@ -376,7 +376,7 @@ impl Router {
 
         // A member that forwards says so, because the leader accepts it even beyond its limit of connections.
         if self.config.relay {
-            hello.program.push_str(FORWARDING);
+            hello.set_forwarding();
         }
 
         // A client inside a member knows how slow the network and the disks are, and allows for that.

@@ -127,9 +127,9 @@ pub struct AwaitLeader {
     pub other_than: Option<String>,
 }
 
-/// The end of [`Hello::program`] if a member forwards requests. Only `raftnoded` may use it.
-#[doc(hidden)]
-pub const FORWARDING: &str = " (forwarding)";
+/// The flag of a member that forwards requests. Protocol 13 has no field for it, and puts these bytes at the end of
+/// [`Hello::program`]. Members of 0.6 send and expect them, so they cannot change.
+const FORWARDING: &str = " (forwarding)";
 
 impl Hello {
     /// "RNC1".
@@ -146,6 +146,17 @@ impl Hello {
             member: None,
             token: None,
         }
+    }
+
+    /// Marks the connection as that of a member that forwards requests.
+    pub(crate) fn set_forwarding(&mut self) {
+        self.program.push_str(FORWARDING);
+    }
+
+    /// Returns whether the client claims to be a member that forwards requests. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub fn is_forwarding(&self) -> bool {
+        self.program.ends_with(FORWARDING)
     }
 }
 

@@ -392,7 +392,10 @@ impl Node {
                      of the writes since this start: `raftnoded extract` prints them. The member must not come back \
                      under its old id, so"
                 );
-                Failure::replace_member(message).followed_by(WITHOUT_LEADER).followed_by("If you want the whole cluster back at that time, stop all members, and run it here")
+                let going_back = "If you want the whole cluster back at that time, stop all members, and run it here";
+                Failure::replace_member(message)
+                    .followed_by(WITHOUT_LEADER)
+                    .followed_by(going_back)
             }
 
             // The remaining reasons are not stored, so they do not bar a later start by themselves.

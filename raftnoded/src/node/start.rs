@@ -8,7 +8,7 @@ use raftnoded_base::{
     engine::Engine,
     process::{
         disk::{self, Capacity},
-        failure::{DATA, Failure},
+        failure::Failure,
         memory, simulated,
         tasks::restarting,
     },

@@ -272,14 +272,22 @@ fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
 fn unrepaired(part: &str, damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
     let restore = "put back a copy of the file, or restore a backup into a new --data-dir with `raftnoded restore`";
     let failure = match reasons {
-        None => Failure::new(DATA, format!(
-            "{damage}. There is no other member to repair the {part} from. The files are unchanged: keep them, \
-             and {restore}"
-        )),
-        Some(reasons) => Failure::replace_member(format!(
-            "{damage}. The repair has failed, because no other member has sent its state ({reasons}). The \
-             files are unchanged. Start again when another member works, or"
-        )).followed_by(format!("If all members are damaged, keep their files, and {restore}")),
+        None => {
+            let message = format!(
+                "{damage}. There is no other member to repair the {part} from. The files are unchanged: keep them, \
+                 and {restore}"
+            );
+            Failure::new(DATA, message)
+        }
+        Some(reasons) => {
+            let message = format!(
+                "{damage}. The repair has failed, because no other member has sent its state ({reasons}). The \
+                 files are unchanged. Start again when another member works, or"
+            );
+            let last_resort =
+                format!("If all members are damaged, keep their files, and {restore}");
+            Failure::replace_member(message).followed_by(last_resort)
+        }
     };
     failure.followed_by(open::salvage_advice(data_dir))
 }

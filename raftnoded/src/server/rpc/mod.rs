@@ -24,8 +24,8 @@ use common::{
     Error,
     protocol::{DataRequest, DataResponse, EmbeddedMember},
     transport::{
-        Connection, FORWARDING, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES,
-        PROTOCOL_VERSION, Service as Wanted, Socket, Welcome, framed, reframe,
+        Connection, Hello, HelloReply, LATEST_PROTOCOL, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION,
+        Service as Wanted, Socket, Welcome, framed, reframe,
     },
 };
 use futures::{FutureExt, SinkExt, StreamExt, future::BoxFuture};
@@ -224,7 +224,7 @@ async fn check(
     })?;
 
     // Operators and the other members must reach a member that has too many connections, so refuse only others.
-    let is_member = sender == Identity::Cluster && hello.program.ends_with(FORWARDING);
+    let is_member = sender == Identity::Cluster && hello.is_forwarding();
     if capacity == Capacity::Exceeded && hello.service != Wanted::Control && !is_member {
         let limit = service.bounds().max_connections;
         return Err(busy(format!(

@@ -81,7 +81,7 @@ fn read_tables(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     }
 
     verify_checksums(&secondary).map_err(|message| {
-        if message.starts_with("Corruption") || handle::is_unreadable(&message) {
+        if handle::names_damage(&message) {
             EngineError::Damaged {
                 what: "a file of RocksDB".into(),
                 reason: message,

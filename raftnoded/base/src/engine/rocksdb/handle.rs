@@ -452,6 +452,11 @@ fn parse_level_size(row: &str) -> Option<(u64, u64)> {
     Some((level, mebibytes))
 }
 
+/// Returns whether a message of RocksDB reports a damaged file. Its C interface gives no code.
+pub(super) fn names_damage(message: &str) -> bool {
+    message.starts_with("Corruption") || is_unreadable(message)
+}
+
 /// Returns whether a message of RocksDB says that a file is gone, or that the disk cannot read it.
 pub(super) fn is_unreadable(message: &str) -> bool {
     // The message names both the operation and the error of the system. A failed write has the same errors.
@@ -476,7 +481,7 @@ pub(super) fn is_unreadable(message: &str) -> bool {
 /// The variant decides what follows: the member repairs damage, may repeat a call that found the disk full, and
 /// otherwise stops. An open database uses [`Damage::note`], which also remembers damage.
 pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
-    if error.kind() == rdb::ErrorKind::Corruption || is_unreadable(error.as_ref()) {
+    if names_damage(error.as_ref()) {
         return EngineError::Damaged {
             what: "a file of RocksDB".into(),
             reason: error.into_string(),
