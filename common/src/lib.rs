@@ -49,6 +49,8 @@ pub mod protocol;
 pub mod shell;
 mod sketch;
 pub mod snapshot;
+#[doc(hidden)]
+pub mod task;
 #[cfg(feature = "text")]
 #[doc(hidden)]
 pub mod text;

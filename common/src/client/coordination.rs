@@ -150,7 +150,7 @@ impl LockRequest {
 
         // Start the renewals before the write, because a failover may delay it for longer than the lease lasts.
         let keeper = keep_alive(space.clone(), key.clone(), lease, (ttl, every), keep);
-        let keeper = KeepAliveTask(tokio::spawn(keeper));
+        let keeper = KeepAliveTask(crate::task::spawn(keeper));
 
         // Enter the queue. The revision of this write decides the place, and is the fencing token.
         let put = writer.namespace(&space.name).put(key.clone(), self.value);

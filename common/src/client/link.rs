@@ -121,7 +121,7 @@ impl Link {
 
         // Serve the connection in a task, and mark the link as closed when that task ends.
         let closing = Arc::clone(&link.about);
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let ended = serving.await;
             closing.closed.store(true, Ordering::Release);
             if let Err(error) = ended {

@@ -275,7 +275,7 @@ impl Router {
     /// Starts [`keep_standby`], unless it runs already.
     fn start_standby(self: &Arc<Self>) {
         self.state().standby.get_or_insert_with(|| {
-            let task = tokio::spawn(keep_standby(Arc::downgrade(self)));
+            let task = crate::task::spawn(keep_standby(Arc::downgrade(self)));
             AbortOnDropHandle::new(task)
         });
     }
@@ -464,7 +464,7 @@ impl Router {
         state.looked = Some(Instant::now());
 
         let (this, except) = (Arc::clone(self), except.map(str::to_owned));
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let _one_at_a_time = this.search.lock().await;
             if let Err(error) = this.look_for_leader(false, false, &[], except).await {
                 tracing::debug!(%error, "no leader was found, so the connection stays");
@@ -481,7 +481,7 @@ impl Router {
         state.listed = Some(now);
 
         let (this, data) = (Arc::clone(self), link.data.clone());
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let greeting = data.greet(context_until(now + MEMBERS_INTERVAL), None);
             if let Ok(Ok(welcome)) = greeting.await
                 && !welcome.members.is_empty()

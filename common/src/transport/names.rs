@@ -202,7 +202,7 @@ impl Hosts {
     /// Starts a lookup in a task, so that it counts even if all its connections have given up.
     fn start_lookup(self: &Arc<Self>, name: &str) -> Lookup {
         let result = Arc::clone(self).look_up(name.to_owned()).boxed().shared();
-        tokio::spawn(result.clone());
+        crate::task::spawn(result.clone());
         Lookup {
             began: Instant::now(),
             result,

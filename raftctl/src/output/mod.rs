@@ -240,7 +240,7 @@ impl Output {
     /// Returns when the reader of a pipe on stdout has closed it. Never returns for a file.
     pub(crate) async fn reader_gone() {
         // Only the end of the reader makes the thread return.
-        let closed = tokio::task::spawn_blocking(|| {
+        let closed = common::task::blocking(|| {
             let stdout = io::stdout();
             let mut pipe = [PollFd::new(&stdout, PollFlags::empty())];
             loop {

@@ -155,7 +155,7 @@ async fn run(editor: &OsString, path: &Path) -> Result<(), Failure> {
         command.stdout(Stdio::from(io::stderr()));
     }
     let held = signals::hold();
-    let status = tokio::task::spawn_blocking(move || command.status()).await?;
+    let status = common::task::blocking(move || command.status()).await?;
     drop(held);
     let problem = match status {
         Ok(status) if status.success() => return Ok(()),

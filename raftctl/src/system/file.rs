@@ -202,7 +202,7 @@ impl Destination {
         work: impl FnOnce(File) -> io::Result<()> + Send + 'static,
     ) -> Result<(), Failure> {
         let file = self.file.try_clone();
-        let written = tokio::task::spawn_blocking(move || work(file?)).await?;
+        let written = common::task::blocking(move || work(file?)).await?;
         written.map_err(|error| failure(self.name.as_deref(), error))
     }
 }

@@ -153,7 +153,7 @@ impl Requests {
         self.last_id += 1;
         Task {
             id: self.last_id,
-            handle: tokio::spawn(start(self.last_id, self.replies.clone())),
+            handle: common::task::spawn(start(self.last_id, self.replies.clone())),
         }
     }
 
@@ -164,7 +164,7 @@ impl Requests {
         apply: impl FnOnce(&mut Dashboard, T) + Send + 'static,
     ) {
         let replies = self.replies.clone();
-        tokio::spawn(async move {
+        common::task::spawn(async move {
             let result = request.await;
             let reply: Reply = Box::new(move |it| apply(it, result));
             // An error means that the dashboard has ended.

@@ -151,7 +151,7 @@ async fn open_directory(config: &Config) -> Result<Arc<DataDirectory>, Failure> 
     let mut wait = Wait::new(config, Wanted::Directory);
     loop {
         let (path, segment_bytes) = (config.data_dir.clone(), config.log_segment.0 as u32);
-        let opening = tokio::task::spawn_blocking(move || {
+        let opening = common::task::blocking(move || {
             let Some(directory) = DataDirectory::try_open(&path)? else {
                 return Ok(None);
             };

@@ -255,7 +255,7 @@ impl Node {
         &self,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let done = tokio::task::spawn_blocking(work).await;
+        let done = common::task::blocking(work).await;
         done.map_err(|error| Failure::io("open", self.directory.path())(error.into()))?
     }
 

@@ -15,7 +15,7 @@ use raftnoded_base::{
 };
 use raftnoded_raft::RaftMember;
 use raftnoded_state::state_machine::{self, Upkeep};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 /// The maximum number of entries that one step removes: about a millisecond of work.
@@ -135,7 +135,7 @@ async fn search(
                 raft.consensus().date().millis(),
             );
             let search = move || state_machine::due_trims(&*view, date);
-            let steps = spawn_blocking(search).await.ok()?.ok()?;
+            let steps = common::task::blocking(search).await.ok()?.ok()?;
             (
                 steps,
                 Pause::Exactly(IDLE.max(began.elapsed() * SEARCH_PAUSE)),
@@ -153,7 +153,7 @@ async fn search(
             };
 
             let (steps, took);
-            (steps, took, *relief) = spawn_blocking(search).await.ok()?;
+            (steps, took, *relief) = common::task::blocking(search).await.ok()?;
             (steps.ok()?, Pause::AtLeast(IDLE.min(took * SEARCH_PAUSE)))
         }
     })

@@ -396,7 +396,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
 
     // Suggest the first commands as soon as the member is ready.
     let mut ready = node.ready();
-    tokio::spawn(async move {
+    common::task::spawn(async move {
         if ready.wait_for(|ready| *ready).await.is_ok() {
             let text = format!(
                 "try: raftctl {target} put default greeting hello\n\
@@ -434,7 +434,7 @@ const IGNORED: [(&str, Signal); 8] = [
 fn handle_signals(stop: watch::Sender<bool>) {
     for (name, ignored) in IGNORED {
         if let Ok(mut received) = signal(SignalKind::from_raw(ignored.as_raw())) {
-            tokio::spawn(async move {
+            common::task::spawn(async move {
                 while received.recv().await.is_some() {
                     tracing::info!(signal = name, "signal ignored");
                 }

@@ -235,7 +235,7 @@ impl Census {
                 let own = Arc::clone(self);
                 let began = other.asked.get_or_insert_with(|| {
                     // In a task, because the caller may not wait for the reply.
-                    tokio::spawn(async move { own.ask_status(&member, timeout).await });
+                    common::task::spawn(async move { own.ask_status(&member, timeout).await });
                     Instant::now()
                 });
                 requests.insert(other.member.id, *began);

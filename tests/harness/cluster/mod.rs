@@ -51,8 +51,11 @@ pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const FAST_ELECTIONS: [&str; 2] = ["--election-timeout", "300ms"];
 
 /// Waits until `condition` returns a value.
-pub(crate) async fn wait_for<T>(what: &str, condition: impl AsyncFnMut() -> Option<T>) -> T {
-    wait_at_most(DEFAULT_TIMEOUT, what, condition).await
+pub(crate) fn wait_for<T>(
+    what: &str,
+    condition: impl AsyncFnMut() -> Option<T>,
+) -> impl Future<Output = T> {
+    wait_at_most(DEFAULT_TIMEOUT, what, condition)
 }
 
 /// Waits until `condition` returns a value, for at most `timeout`.
@@ -66,9 +69,14 @@ pub(crate) async fn wait_at_most<T>(
         if let Some(found) = condition().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "not within {timeout:?}: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        pause(deadline, timeout, what).await;
     }
+}
+
+/// Waits for the next try, or fails the test. It is separate because each of 500 conditions has its own copy of the loop.
+async fn pause(deadline: Instant, timeout: Duration, what: &str) {
+    assert!(Instant::now() < deadline, "not within {timeout:?}: {what}");
+    tokio::time::sleep(Duration::from_millis(20)).await;
 }
 
 /// Returns the path of a program of this workspace. It is next to the test binary.

@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures::{FutureExt, future::LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{machine, tell};
@@ -53,6 +54,15 @@ impl Outcome {
 
 /// Calls `launch`, which may run `test` with any seeds.
 pub(crate) fn run_many(test: impl AsyncFnOnce() + Send, launch: impl FnOnce(&Launcher)) {
+    let test = Box::new(move || async move { test().await }.boxed_local());
+    run_erased(test, Box::new(launch));
+}
+
+/// Has no type parameters, so that the code of a thread and a runtime is not compiled again for each test.
+fn run_erased<'a>(
+    test: Box<dyn FnOnce() -> LocalBoxFuture<'a, ()> + Send + 'a>,
+    launch: Box<dyn FnOnce(&Launcher) + '_>,
+) {
     if !simulator::is_isolated() {
         let _slot = Slot::shared();
         let test = thread::current().name().expect("a test").to_owned();

@@ -29,11 +29,12 @@ pub(crate) use trap::{set_apply_time, trap};
 
 /// Runs a test in a new simulation.
 pub(crate) fn run(test: impl AsyncFnOnce() + Send) {
-    run_many(test, |launcher| {
+    fn launch_once(launcher: &Launcher) {
         let outcome = launcher.run(seed());
         eprint!("{}", outcome.story);
         assert!(outcome.has_passed, "the simulation has failed");
-    });
+    }
+    run_many(test, launch_once);
 }
 
 /// Holds back all bytes from one member to another, until [`heal`]. New connections between the two hang.

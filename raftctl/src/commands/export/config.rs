@@ -261,7 +261,7 @@ impl Target<'_> {
             Content::Files(files) => {
                 let path = self.path.map(Path::to_owned).unwrap_or_default();
                 let mode = config.mode;
-                tokio::task::spawn_blocking(move || folder::replace(&path, &files, mode)).await??;
+                common::task::blocking(move || folder::replace(&path, &files, mode)).await??;
                 true
             }
         };

@@ -151,10 +151,10 @@ impl Lookout {
     /// Starts the reads for a write of these keys, which should follow at once.
     pub(crate) async fn start(target: WriteTarget, keys: &[Bytes]) -> Self {
         let keys = keys[..keys.len().min(MAX_KEYS)].to_vec();
-        let versions = tokio::spawn(target.clone().read_versions(keys.clone()));
-        let default_ttl = tokio::spawn(target.clone().read_default_ttl());
+        let versions = common::task::spawn(target.clone().read_versions(keys.clone()));
+        let default_ttl = common::task::spawn(target.clone().read_default_ttl());
         let own = target.clone();
-        let sample = tokio::spawn(async move {
+        let sample = common::task::spawn(async move {
             Sample::read(&own.client, &own.namespace, &keys, own.has_token).await
         });
 

@@ -81,7 +81,7 @@ impl Child {
         if let Some(stdin) = started.stdin.take() {
             let (mut stdin, input) = (ChildStdin::from_std(stdin)?, input.to_vec());
             // The command need not read everything.
-            tokio::spawn(async move { stdin.write_all(&input).await });
+            common::task::spawn(async move { stdin.write_all(&input).await });
         }
         Ok(Self::new(&started, Family::attached(), exits))
     }

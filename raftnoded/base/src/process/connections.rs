@@ -155,7 +155,7 @@ impl Connections {
                     };
                     pending_logins.lock().insert(number, None);
                     let serving = serve(socket, capacity, pending_login);
-                    let task = running.spawn(serving.map(|()| drop(permit)));
+                    let task = running.spawn(serving.map(|()| drop(permit)).boxed());
 
                     // Store the handle of the task if its login is still pending. If too many are pending, close the
                     // oldest.

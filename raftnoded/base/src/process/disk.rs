@@ -210,7 +210,7 @@ impl Disk {
             tokio::time::sleep(self.pause(false)).await;
             let disk = Arc::clone(&self);
             // A network file system may block.
-            let _ = tokio::task::spawn_blocking(move || disk.look()).await;
+            let _ = common::task::blocking(move || disk.look()).await;
         }
     }
 

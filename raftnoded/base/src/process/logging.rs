@@ -143,7 +143,7 @@ pub fn set_level(level: Option<&str>, duration: Option<Duration>) -> Result<(), 
     };
     let change = apply(level.unwrap_or(&filter.level))?;
     if let Some(duration) = duration.filter(|_| level.is_some()) {
-        tokio::spawn(async move {
+        common::task::spawn(async move {
             tokio::time::sleep(duration).await;
             if filter.changes.load(Ordering::Relaxed) == change {
                 // It was valid at the start.

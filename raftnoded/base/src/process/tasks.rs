@@ -42,7 +42,7 @@ pub fn essential<F>(name: &'static str, task: F) -> JoinHandle<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    tokio::spawn(watched(name, task))
+    common::task::spawn(watched(name, task))
 }
 
 /// Makes a future essential, for callers that spawn it themselves.
@@ -58,8 +58,8 @@ pub fn restarting<T: Clone + Send + 'static, F: Future<Output = ()> + Send + 'st
     task: impl Fn(T) -> F + Send + 'static,
 ) -> AbortOnDropHandle<()> {
     let subject = subject.clone();
-    let start = move || task(subject.clone());
-    AbortOnDropHandle::new(tokio::spawn(SUPERVISOR.restarting(name, start)))
+    let start: Box<dyn FnMut() -> _ + Send> = Box::new(move || task(subject.clone()).boxed());
+    AbortOnDropHandle::new(common::task::spawn(SUPERVISOR.restarting(name, start)))
 }
 
 /// Notes a panic anywhere in the process.

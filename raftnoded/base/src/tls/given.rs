@@ -57,7 +57,7 @@ impl GivenCertificate {
         loop {
             tokio::time::sleep(RELOAD_EVERY).await;
             let this = Arc::clone(&self);
-            let _ = tokio::task::spawn_blocking(move || this.reload()).await;
+            let _ = common::task::blocking(move || this.reload()).await;
         }
     }
 

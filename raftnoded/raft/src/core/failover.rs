@@ -134,7 +134,7 @@ impl Failover {
                     // Another member may have had its proof first. Watch a little longer, so that the history of
                     // elections names the right cause.
                     let leadership = self.consensus.leadership().clone();
-                    tokio::spawn(async move {
+                    common::task::spawn(async move {
                         if tokio::time::timeout(LATE_PROOF, death).await.is_ok() {
                             leadership.process_ended(LeaderTerm::from(&vote));
                         }

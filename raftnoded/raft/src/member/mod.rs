@@ -11,6 +11,7 @@ pub(crate) mod server;
 use std::sync::Arc;
 
 use common::types::{Member, Problem};
+use futures::future::BoxFuture;
 use raftnoded_base::process::{
     failure::Failure,
     tasks::{essential, restarting},
@@ -84,23 +85,27 @@ pub struct RaftMember {
 impl RaftMember {
     /// Starts consensus with an open log and state machine, and answers other members through `server`, unless it
     /// [must stop](Consensus::must_stop) at once.
-    pub async fn start(
+    ///
+    /// The future is boxed because the crate that polls an `async fn` compiles it, and this one leads to all of openraft.
+    pub fn start(
         settings: Settings,
         log: LogStore,
         machine: Machine,
         files: SnapshotFiles,
         space: Arc<FreeSpace>,
         server: &PeerServer,
-    ) -> Result<Arc<Self>, Failure> {
-        let consensus = Consensus::start(settings, log, machine, files, space).await?;
-        let member = Arc::new(Self::assemble(consensus, server));
-        member.spawn_essential_tasks();
-        member.neighbours.check_before_start().await;
-        member.introductions.collect_before_start().await;
-        if member.log_check.check_before_start().await {
-            server.set_phase(Phase::Member(Arc::clone(&member)));
-        }
-        Ok(member)
+    ) -> BoxFuture<'_, Result<Arc<Self>, Failure>> {
+        Box::pin(async move {
+            let consensus = Consensus::start(settings, log, machine, files, space).await?;
+            let member = Arc::new(Self::assemble(consensus, server));
+            member.spawn_essential_tasks();
+            member.neighbours.check_before_start().await;
+            member.introductions.collect_before_start().await;
+            if member.log_check.check_before_start().await {
+                server.set_phase(Phase::Member(Arc::clone(&member)));
+            }
+            Ok(member)
+        })
     }
 
     fn assemble(consensus: Arc<Consensus>, server: &PeerServer) -> Self {

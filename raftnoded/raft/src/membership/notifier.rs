@@ -66,7 +66,7 @@ impl Notifier {
             let notifier = Arc::clone(self);
             let id = *id;
             let info = info.clone();
-            tokio::spawn(async move { notifier.admit(id, &info).await });
+            common::task::spawn(async move { notifier.admit(id, &info).await });
         }
     }
 
@@ -145,7 +145,7 @@ impl Notifier {
             let expected = Expected::member(info);
             let keys = self.consensus.settings().keys.clone();
             let request = Request::Dismiss(self.join_grant(id, info.incarnation).member);
-            tokio::spawn(async move {
+            common::task::spawn(async move {
                 let until = Instant::now() + DISMISS_FOR;
                 while Instant::now() < until {
                     let keys = keys.as_deref();

@@ -28,7 +28,7 @@ impl<In: Wire + 'static, Out: Wire + 'static> Dialer<In, Out> {
     pub(super) async fn connect(&mut self) -> io::Result<Connection<In, Out>> {
         let connecting = self.connecting.get_or_insert_with(|| {
             let (link, channel) = (Arc::clone(&self.link), self.channel);
-            AbortOnDropHandle::new(tokio::spawn(async move { link.open(channel).await }))
+            AbortOnDropHandle::new(common::task::spawn(async move { link.open(channel).await }))
         });
         let connected = connecting.await;
         self.connecting = None;

@@ -326,7 +326,7 @@ impl Link {
         let address = self.address();
         let keys = self.context.keys.clone();
         let expected = Expected::member(&self.info);
-        tokio::spawn(async move {
+        common::task::spawn(async move {
             protocol::ask(keys.as_deref(), &address, expected, request, Timeouts::CALL).await
         });
     }

@@ -6,7 +6,5 @@ use std::io;
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(io::Error::other)
+    common::task::blocking(work).await.map_err(io::Error::other)
 }

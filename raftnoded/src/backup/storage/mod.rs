@@ -417,7 +417,7 @@ fn join(folder: Path, name: &str) -> Path {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, StorageError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = common::task::blocking(work).await;
     done.map_err(|error| StorageError::new(error.to_string()))?
 }
 

@@ -32,7 +32,7 @@ use raftnoded_raft::{
     machine::{SnapshotData, files::SnapshotFiles},
     repair::{DAY, Fetch, Fetched, OwnLog, Repaired, Repairs, Unfetched, search},
 };
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use super::{Node, systemd};
 use crate::{
@@ -70,7 +70,7 @@ pub(super) async fn discard_later(files: DamageFiles, space: Arc<FreeSpace>) {
     while began.elapsed() < DAY && space.has_ample_disk() {
         sleep(PAUSE).await;
     }
-    if let Ok(Err(error)) = spawn_blocking(move || files.discard()).await {
+    if let Ok(Err(error)) = common::task::blocking(move || files.discard()).await {
         tracing::warn!(%error, "cannot delete the damaged files of the last repair");
     }
 }

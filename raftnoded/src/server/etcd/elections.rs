@@ -298,7 +298,7 @@ async fn win(
 ) -> Result<(LeaderKey, Revision), Status> {
     let has_left = CancellationToken::new();
     let _guard = has_left.clone().drop_guard();
-    let won = tokio::spawn(contend(call.without_deadline(), request, has_left, upload));
+    let won = common::task::spawn(contend(call.without_deadline(), request, has_left, upload));
     won.await
         .map_err(|error| Status::own(Code::Internal, error))?
 }

@@ -250,7 +250,7 @@ impl Drop for ReleaseOnDrop {
     fn drop(&mut self) {
         if let Some(client) = self.0.take() {
             let revoke = client.revoke_lease(self.1);
-            tokio::spawn(async move {
+            common::task::spawn(async move {
                 if let Err(error) = revoke.await {
                     tracing::debug!(%error, "a lock that nobody waits for expires with its lease");
                 }

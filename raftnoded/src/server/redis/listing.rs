@@ -155,7 +155,7 @@ impl Bookmarks {
             && let Ok(permit) = Arc::clone(&self.in_flight).try_acquire_owned()
         {
             let backend = Arc::clone(context.cluster_backend());
-            tokio::spawn(async move {
+            common::task::spawn(async move {
                 let told = backend
                     .pipeline
                     .run(vec![Step::Bookmark(bookmark)], bytes, None);

@@ -57,10 +57,12 @@ impl Monitor {
 
             for key in active {
                 running.entry(key).or_insert_with_key(|(name, _)| {
-                    let storage =
-                        tokio::spawn(Arc::clone(&self.loss_check).watch_storage(name.clone()));
-                    let reach =
-                        tokio::spawn(Arc::clone(&self.reach_check).watch_reach(name.clone()));
+                    let storage = common::task::spawn(
+                        Arc::clone(&self.loss_check).watch_storage(name.clone()),
+                    );
+                    let reach = common::task::spawn(
+                        Arc::clone(&self.reach_check).watch_reach(name.clone()),
+                    );
                     [storage, reach].map(AbortOnDropHandle::new)
                 });
             }

@@ -56,7 +56,7 @@ pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Err
     };
 
     let (cluster_id, now) = (replica.cluster_id, replica.consensus.date().millis());
-    let prepared = tokio::task::spawn_blocking(move || {
+    let prepared = common::task::blocking(move || {
         let all = state_machine::namespaces(&*view)?;
         let keys: u64 = all.iter().map(|namespace| namespace.keys).sum();
         let bytes: u64 = all.iter().map(|namespace| namespace.bytes).sum();

@@ -49,7 +49,7 @@ impl<T: Clone + Send + 'static> Pool<T> {
         self.check()?;
         let id = rand::random();
         self.open.lock().insert(id, (resource, Instant::now()));
-        tokio::spawn(self.clone().close_when_idle(id));
+        common::task::spawn(self.clone().close_when_idle(id));
         Ok(id)
     }
 

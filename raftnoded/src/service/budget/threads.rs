@@ -5,12 +5,11 @@
 
 use std::sync::Arc;
 
-use common::Error;
+use common::{Error, task};
 use parking_lot::Mutex;
 use tokio::{
-    runtime::{Builder, Runtime},
+    runtime::{Builder, Handle, Runtime},
     sync::Semaphore,
-    task::JoinHandle,
 };
 
 use crate::service::context::internal;
@@ -42,14 +41,12 @@ impl Threads {
         let thread = Arc::clone(&self.free).acquire_owned().await;
         let work = prepare();
         // The result takes memory, too, until the caller has it.
-        let done = self.spawn(move || (work(), thread))?.await;
+        let work = Box::new(move || (work(), thread));
+        let done = task::blocking_on(&self.runtime()?, work).await;
         done.map(|(result, _)| result).map_err(internal)
     }
 
-    fn spawn<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<JoinHandle<T>, Error> {
+    fn runtime(&self) -> Result<Handle, Error> {
         let mut pool = self.pool.lock();
         let runtime = match pool.take() {
             Some(runtime) => runtime,
@@ -59,7 +56,7 @@ impl Threads {
                 .build()
                 .map_err(internal)?,
         };
-        Ok(pool.insert(runtime).spawn_blocking(work))
+        Ok(pool.insert(runtime).handle().clone())
     }
 }
 

@@ -88,7 +88,7 @@ impl UsageMeter {
             let view = self.replica.engine.snapshot();
             let now = self.replica.consensus.clock();
             let date = self.replica.consensus.date().millis();
-            let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
+            let checked = common::task::blocking(move || measure(&*view, now, date));
 
             // If the state cannot be read, the member stops elsewhere.
             if let Ok(Ok((usage, cuts))) = checked.await {

@@ -317,7 +317,7 @@ impl Service {
     ) -> Option<AbortOnDropHandle<()>> {
         let key = caller.key?;
         let replica = Arc::clone(&self.joined()?.replica);
-        Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        Some(AbortOnDropHandle::new(common::task::spawn(async move {
             replica.raft.keyring().key_revoked(key).await;
             connection.cancel();
         })))

@@ -7,7 +7,6 @@ use std::{
 
 use bytes::Bytes;
 use redis::{Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, pipe};
-use tokio::task::spawn_blocking;
 
 use super::OnConflict;
 use crate::{
@@ -118,7 +117,7 @@ impl Target {
                 on_conflict,
             })
         };
-        spawn_blocking(open).await?
+        common::task::blocking(open).await?
     }
 
     async fn call<T: Send + 'static>(
@@ -137,7 +136,7 @@ impl Target {
             reply
         };
 
-        spawn_blocking(call).await?.map_err(|error| {
+        common::task::blocking(call).await?.map_err(|error| {
             let hint = match error.is_io_error() {
                 true => "Redis has not replied, so it may have further keys; check that it runs",
                 false => "Redis must be a primary with room for the keys, and let this user write",

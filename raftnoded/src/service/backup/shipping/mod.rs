@@ -214,7 +214,7 @@ impl Shipping {
                 };
                 let task =
                     Task::new(&self.parts, &self.replica, job.clone()).run(Arc::clone(&shipper));
-                let task = AbortOnDropHandle::new(tokio::spawn(task));
+                let task = AbortOnDropHandle::new(common::task::spawn(task));
                 running.insert(job, Running { shipper, task });
             }
 

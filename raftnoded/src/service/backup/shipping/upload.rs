@@ -99,14 +99,14 @@ impl Uploader {
 
         // The work has its own task, because `object_store` panics at some replies and credentials.
         let Some(folder_requests) = folder_requests else {
-            let task = AbortOnDropHandle::new(tokio::spawn(shipping));
+            let task = AbortOnDropHandle::new(common::task::spawn(shipping));
             return task.await.map_err(internal)?;
         };
 
         // This task outlives a caller that gives up, so that its request still counts.
         let permit = folder_requests.try_acquire_owned();
         let permit = permit.map_err(|_| failed("the folder does not respond"))?;
-        let task = tokio::spawn(async move {
+        let task = common::task::spawn(async move {
             let _permit = permit;
             shipping.await
         });
