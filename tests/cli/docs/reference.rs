@@ -30,8 +30,7 @@ codes. [Monitoring](../guides/monitoring.md#select-a-problem) shows how to use t
 | `outage` | Writes fail. | 6 |
 
 The JSON of `raftctl health` and `raftctl status` has all current codes in `codes`. Each of its `findings` has one `code`.
-A finding may sum up several problems of a member, and lists them in `causes`. Members before 0.5 send no codes, so most
-of their problems have the code `other`.
+A finding may sum up several problems of a member, and lists them in `causes`.
 ";
 
 const OF_MEMBERS: &str = "## Problems that a member reports

@@ -39,7 +39,7 @@ async fn a_count_reads_each_key_once() {
     assert_eq!(count(keys).await, (200, r#"{"count":3}"#.into()));
     assert_eq!(count(vec!["text".to_owned(); 450]).await.0, 409);
     let too_many = (0..=10_000).map(|number| number.to_string());
-    assert_eq!(count(too_many.collect()).await.0, 400);
+    assert_eq!(count(too_many.collect()).await.0, 413);
     let peak = cluster.members()[follower].peak_memory();
     assert!(peak < MEMORY, "{peak} bytes");
 }

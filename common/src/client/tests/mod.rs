@@ -22,7 +22,7 @@ use crate::{
         Connection, Hello, HelloReply, MAX_HANDSHAKE_BYTES, PROTOCOL_VERSION, Welcome, framed,
         reframe,
     },
-    types::{Command, Leader, Outcome, Put, PutReply, Query, QueryReply, Tag},
+    types::{Command, Leader, Outcome, Put, PutReply, Query, QueryReply, Rejection, Tag},
 };
 
 /// Longer than any operation takes.
@@ -195,6 +195,18 @@ async fn play(socket: TcpStream, me: Leader, script: Arc<Mutex<Script>>) {
                 let _ = connection
                     .send(respond(DataResponse::Write(Ok(session))))
                     .await;
+                continue;
+            }
+            // The client asks what became of a write. This member cannot tell.
+            DataRequest::Write {
+                command: Command::Run(_),
+                ..
+            } => {
+                let expired = Rejection::SessionExpired {
+                    session: me.id * 100,
+                };
+                let reply = DataResponse::Write(Err(expired.into()));
+                let _ = connection.send(respond(reply)).await;
                 continue;
             }
             // A count takes until the second probe, which is longer than an attempt.

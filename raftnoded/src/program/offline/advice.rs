@@ -144,7 +144,7 @@ mod tests {
             let words = [&["restore"], choice, &["b", "--name=n1", "--token", "t"]].concat();
             assert_eq!(
                 repeated(&words, "b"),
-                "raftnoded restore 'my backups' --name=n1 --latest"
+                "raftnoded restore 'my backups' '--name=n1' --latest"
             );
         }
     }

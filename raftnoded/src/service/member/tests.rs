@@ -16,8 +16,8 @@ use raftnoded_base::{
     wal,
 };
 use raftnoded_raft::{
-    Compaction, FreeSpace, MemorySpace, NodeInfo, NodeState, PeerServer, RaftMember, Settings,
-    clock,
+    Compaction, FreeSpace, MemorySpace, NodeInfo, NodeState, PeerServer, RaftMember, RequiredLevel,
+    Settings, clock,
     log::LogStore,
     machine::Machine,
     types::{MemberId, MemberInfo, TargetRole},
@@ -50,6 +50,7 @@ fn node(path: &Path) -> LocalNode {
     let directory = DataDirectory::try_open(path)
         .unwrap()
         .expect("the directory is not in use");
+    directory.raise(state_machine::SUPPORTED_LEVEL).unwrap();
 
     LocalNode {
         config: Config::new(&options).unwrap(),

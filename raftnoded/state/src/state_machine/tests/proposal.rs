@@ -86,7 +86,7 @@ fn a_change_of_the_format_needs_a_new_version() {
         ..Put::new("n", "k", "vw")
     };
     let bytes = encoded(&put.into(), Some(Tag::Once(7)), 8);
-    let expected = b"\x05\x08\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\
+    let expected = b"\x0a\x08\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\
         \x00\x01\x01\x07\x01\xac\x02\x05\x00\xac\x02\
         \x00\x01n\x01k\x02vw\x01\x01\xac\x02\x03\x01\x80\xca\xb5\xee\x01\x00";
     assert_eq!(
