@@ -47,6 +47,7 @@ use super::changes::Changes;
 use crate::{
     core::{batching::LateAnswer, consensus::Consensus},
     peer::protocol::Reply,
+    timing::Timeouts,
     types::{MemberInfo, caller::Answer, errors::ProposeError},
 };
 use nodes::{Obstacle, RequiredLevel};
@@ -122,7 +123,10 @@ impl Upgrade {
     pub(crate) async fn reject_outdated(&self, caller: u64, own_name: &str) -> Option<Reply> {
         let caller = [self.consensus.effective_members().remove(&caller)?];
         let probing = nodes::probe(self.consensus.keys(), &caller, BASE_LEVEL);
-        let probed = tokio::time::timeout(self.consensus.timeouts().reply(), probing).await;
+
+        // The caller waits meanwhile. On a slow link, its own call needs most of its timeout.
+        let patience = Timeouts::first_call(self.consensus.timeouts().reply());
+        let probed = tokio::time::timeout(patience, probing).await;
         let Ok(Err(Obstacle::Outdated { name, .. })) = probed else {
             return None;
         };
