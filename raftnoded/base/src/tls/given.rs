@@ -126,7 +126,7 @@ fn load(certificate: &Path, key: &Path) -> Result<CertifiedKey, String> {
 }
 
 fn parse_file<T>(path: &Path, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, String> {
-    let text = common::text::read_file(path).map_err(|error| error.to_string());
+    let text = pem::read_file(path).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text))
         .map_err(|error| format!("{}: {error}", path.display()))
 }

@@ -201,7 +201,7 @@ impl Keys {
     /// Makes these certificates the only content of `ca.pem`.
     fn publish(&self, certificates: &str) -> Result<(), Failure> {
         let path = self.directory.join("ca.pem");
-        let found = common::text::read_file(&path).unwrap_or_default();
+        let found = pem::read_file(&path).unwrap_or_default();
         if found != certificates {
             private_file::replace(&path, certificates)?;
         }
@@ -279,7 +279,7 @@ impl Keys {
 
 /// Reads the file of `--ca`, and checks that it can certify these names. Returns the hash of its key, too.
 pub fn read_authority(path: &Path, names: &[String]) -> Result<(KeyHash, AuthorityFile), Failure> {
-    let file = AuthorityFile(common::text::read_file(path).map_err(Failure::io("read", path))?);
+    let file = AuthorityFile(pem::read_file(path).map_err(Failure::io("read", path))?);
     let authority =
         Authority::read_new(&file).and_then(|authority| authority.check(names).map(|()| authority));
     let authority = authority.map_err(|error| {
@@ -356,7 +356,7 @@ fn damaged(path: &Path, error: &str) -> Failure {
 }
 
 fn read(path: &Path) -> Result<Option<String>, Failure> {
-    match common::text::read_file(path) {
+    match pem::read_file(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Failure::io("read", path)(error)),

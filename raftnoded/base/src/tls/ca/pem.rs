@@ -1,6 +1,25 @@
 //! Certificates and keys as PEM (RFC 7468), in the forms that tools and editors produce.
 
+use std::{
+    fs::File,
+    io::{self, Read},
+    path::Path,
+};
+
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+
+/// The most bytes that are read of a file. The public CAs of a whole system take a quarter of it.
+const MAX_BYTES: u64 = 1 << 20;
+
+/// Reads a file. Its comments may have any encoding, because tools copy names into them.
+pub fn read_file(path: &Path) -> io::Result<String> {
+    let decoder = common::text::decode(File::open(path)?);
+    let mut bytes = Vec::new();
+    if decoder.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
+        return Err(io::Error::other("it is larger than 1 MiB"));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
 
 /// Returns the certificates in order: at least one.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -31,4 +50,19 @@ fn sections<T: PemObject>(text: &str, what: &str) -> Result<Vec<T>, String> {
 /// Returns whether a text has a private key of any kind.
 pub fn has_key(text: &str) -> bool {
     text.contains("PRIVATE KEY-----")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_may_have_another_encoding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = b"friendlyName: M\xfcller\n-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+        std::fs::write(&file, text).unwrap();
+
+        let found = certificates(&read_file(file.path()).unwrap()).unwrap();
+        assert_eq!(found, [CertificateDer::from(vec![1, 2, 3])]);
+    }
 }
