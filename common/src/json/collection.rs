@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Entry, text_or_base64};
+use super::text_or_base64;
 use crate::types::{self, CollectionKind, StreamId};
 
 /// The type and length of a collection.
@@ -26,28 +26,6 @@ impl From<types::Collection> for Collection {
         Self {
             kind: collection.kind.as_str(),
             length: collection.length,
-        }
-    }
-}
-
-/// An [`Entry`] with the description of a collection. The released type cannot get a field.
-#[derive(Debug, Serialize)]
-#[non_exhaustive]
-pub struct DescribedEntry<'a> {
-    /// The entry.
-    #[serde(flatten)]
-    pub entry: Entry<'a>,
-    /// The type and length, if the key is a collection.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub collection: Option<Collection>,
-}
-
-impl<'a> DescribedEntry<'a> {
-    /// Creates the JSON form of an entry.
-    pub fn new(namespace: &'a str, entry: &'a types::Entry) -> Self {
-        Self {
-            entry: Entry::new(namespace, entry),
-            collection: entry.collection().map(Collection::from),
         }
     }
 }

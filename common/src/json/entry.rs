@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{Bloom, Id, Key, millis};
+use super::{Bloom, Collection, Id, Key, millis};
 // utoipa takes a type with the name `Value` for any JSON.
 use super::Value as EntryValue;
 use crate::types;
@@ -22,6 +22,9 @@ pub struct Entry<'a> {
     /// How old the entry may be, for a stale read.
     #[serde(flatten)]
     pub staleness: Option<Staleness>,
+    /// The type and length, if the key is a collection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collection: Option<Collection>,
 }
 
 impl<'a> Entry<'a> {
@@ -32,6 +35,7 @@ impl<'a> Entry<'a> {
             key: Key::new(&entry.key),
             state: EntryState::from(entry),
             staleness: None,
+            collection: entry.collection().map(Collection::from),
         }
     }
 }

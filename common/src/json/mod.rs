@@ -35,7 +35,7 @@ use utoipa::ToSchema;
 use crate::types::{self, Rejection};
 
 pub use bloom::Bloom;
-pub use collection::{Collection, DescribedEntry, Element};
+pub use collection::{Collection, Element};
 pub use diff::{DiffEntry, Difference};
 pub use entry::{Entry, EntryState, Staleness};
 #[doc(hidden)]

@@ -91,8 +91,8 @@ pub(super) async fn get(place: KeyPath, read: Read<GetOptions>) -> Result<Respon
     }
     let encode = move |reply: GetReply| {
         let entry = existing(&place, reply.entry)?;
-        let mut object = json::DescribedEntry::new(&place.namespace, &entry);
-        object.entry.staleness = reply.staleness.map(Into::into);
+        let mut object = json::Entry::new(&place.namespace, &entry);
+        object.staleness = reply.staleness.map(Into::into);
         // The TTL changes while the ETag stays.
         let uncached = [(header::CACHE_CONTROL, "no-store")];
         let response = (etag(entry.revision), uncached, Json(object)).into_response();
@@ -306,8 +306,7 @@ pub(super) struct ListOptions {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Page<'a> {
     /// The keys.
-    #[schema(value_type = Vec<json::Entry>)]
-    entries: Vec<json::DescribedEntry<'a>>,
+    entries: Vec<json::Entry<'a>>,
     /// Where the next page starts; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
@@ -381,9 +380,9 @@ pub(super) async fn list(
     let keys_only = options.keys_only;
     let encode = move |reply: ListReply| {
         let object = |entry| {
-            let mut object = json::DescribedEntry::new(&namespace, entry);
+            let mut object = json::Entry::new(&namespace, entry);
             if keys_only {
-                object.entry.state.value = json::Value::default();
+                object.state.value = json::Value::default();
             }
             object
         };

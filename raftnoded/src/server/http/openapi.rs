@@ -141,10 +141,6 @@ fn describe() -> serde_json::Result<Value> {
     for (name, kind, description) in NAMESPACE_FIELDS {
         namespace[name] = json!({"type": kind, "description": description});
     }
-    document["components"]["schemas"]["Entry"]["properties"]["collection"] = json!({
-        "$ref": "#/components/schemas/Collection",
-        "description": "The type and length, if the key is a collection.",
-    });
 
     // The empty alternative in `security` makes the token optional.
     document["components"]["securitySchemes"]["token"] = json!({
