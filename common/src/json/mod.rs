@@ -17,7 +17,6 @@ mod group;
 mod history;
 mod lease;
 mod member;
-mod namespace;
 mod settings;
 pub mod time;
 mod txn;
@@ -46,7 +45,6 @@ pub use history::{
 };
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};
 pub use member::{Member, MemberState, Transfer};
-pub use namespace::Namespace;
 pub use txn::{DocumentError, OperationOutcome, OperationResult, Place, Transaction, TxnReply};
 pub use watch::{Change, PreviousValue, change_type};
 

@@ -153,7 +153,7 @@ pub struct SettingsPreview {
     pub losses: Losses,
 }
 
-/// The data that a change of settings removes. HTTP returns these fields, so their names never change.
+/// The data that a change of settings removes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Losses {
     pub evicts_keys: u64,

@@ -78,22 +78,6 @@ struct Api;
 /// The document of a transaction has rules such as "one of these fields", which types cannot express.
 const TRANSACTION: &str = include_str!("transaction.schema.json");
 
-/// The names, types and descriptions of the plain fields that `namespaces::Described` adds to a namespace.
-#[rustfmt::skip]
-const NAMESPACE_FIELDS: [(&str, &str, &str); 11] = [
-    ("large_hashes", "boolean", "Whether large hashes become collections; absent if not, and in lists."),
-    ("evict", "boolean", "Whether it is a cache; absent if not."),
-    ("evicted_keys", "integer", "The number of keys that the cache has evicted; absent if it is none."),
-    ("evict_policy", "string", "The policy of the cache: `allkeys-lru` or `volatile-lru`."),
-    ("hits", "integer", "The number of reads that have found their key in the cache."),
-    ("misses", "integer", "The number of reads that have not."),
-    ("dry_run", "boolean", "Whether this is the result of a dry run; absent if not."),
-    ("evicts_keys", "integer", "In a dry run: the number of keys that the change evicts."),
-    ("evicts_bytes", "integer", "In a dry run: the size of those keys and their values."),
-    ("erases_history_bytes", "integer", "In a dry run: the size of the history that the change erases."),
-    ("is_estimate", "boolean", "In a dry run: whether these numbers are extrapolated."),
-];
-
 /// The document never changes while the program runs.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| match describe() {
     Ok(document) => document.to_string().into(),
@@ -130,17 +114,8 @@ fn describe() -> serde_json::Result<Value> {
         operation["responses"]["431"] = oversized;
     }
 
-    // Add the schemas and fields that are not generated from types.
+    // Add the schema that is not generated from a type.
     document["components"]["schemas"]["Transaction"] = serde_json::from_str(TRANSACTION)?;
-    // The fields of `namespaces::Described` are added here, because its schema would rename and nest the released one.
-    let namespace = &mut document["components"]["schemas"]["Namespace"]["properties"];
-    namespace["history"] = json!({
-        "$ref": "#/components/schemas/History",
-        "description": "The history; absent if it is off.",
-    });
-    for (name, kind, description) in NAMESPACE_FIELDS {
-        namespace[name] = json!({"type": kind, "description": description});
-    }
 
     // The empty alternative in `security` makes the token optional.
     document["components"]["securitySchemes"]["token"] = json!({

@@ -29,29 +29,68 @@ use settings::Settings;
 
 pub(super) use settings::{DefaultTtl, HistoryAge, HistoryBytes, Limit};
 
-/// A namespace with its history.
-#[derive(Serialize)]
-struct Described<'a> {
-    #[serde(flatten)]
-    namespace: json::Namespace<'a>,
+/// The size and settings of a namespace. Limits that are not set are omitted.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Namespace)]
+pub(super) struct Described<'a> {
+    /// The name.
+    name: &'a str,
+    /// The id. It is never reused, not even for a new namespace with the same name.
+    id: json::Id,
+    /// The number of keys.
+    keys: u64,
+    /// The size of all keys and values.
+    bytes: u64,
+    /// The revision that created the namespace.
+    create_revision: json::Id,
+    /// The maximum number of keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_keys: Option<u64>,
+    /// The maximum size of all keys and values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_bytes: Option<u64>,
+    /// The maximum size of a value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_value_bytes: Option<u64>,
+    /// The TTL of keys that are written without one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    default_ttl_ms: Option<u64>,
+    /// The history; absent if it is off.
     #[serde(skip_serializing_if = "Option::is_none")]
     history: Option<json::History>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Whether large hashes become collections; absent if not, and in lists.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     large_hashes: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Whether it is a cache; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     evict: bool,
+    /// The number of keys that the cache has evicted; absent if it is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     evicted_keys: Option<u64>,
+    /// The policy of the cache: `allkeys-lru` or `volatile-lru`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    evict_policy: Option<EvictionPolicy>,
+    evict_policy: Option<&'static str>,
+    /// The number of reads that have found their key in the cache.
     #[serde(skip_serializing_if = "Option::is_none")]
     hits: Option<u64>,
+    /// The number of reads that have not.
     #[serde(skip_serializing_if = "Option::is_none")]
     misses: Option<u64>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    /// Whether this is the result of a dry run; absent if not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
-    #[serde(flatten)]
-    losses: Option<Losses>,
+    /// In a dry run: the number of keys that the change evicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicts_keys: Option<u64>,
+    /// In a dry run: the size of those keys and their values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicts_bytes: Option<u64>,
+    /// In a dry run: the size of the history that the change erases.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erases_history_bytes: Option<u64>,
+    /// In a dry run: whether these numbers are extrapolated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_estimate: Option<bool>,
 }
 
 impl<'a> Described<'a> {
@@ -61,16 +100,27 @@ impl<'a> Described<'a> {
         cache: Option<CacheInfo>,
     ) -> Self {
         Self {
-            namespace: info.into(),
+            name: &info.name,
+            id: json::Id(info.id.into()),
+            keys: info.keys,
+            bytes: info.bytes,
+            create_revision: info.create_revision.into(),
+            max_keys: info.settings.max_keys,
+            max_bytes: info.settings.max_bytes,
+            max_value_bytes: info.settings.max_value_bytes,
+            default_ttl_ms: info.settings.default_ttl.map(json::millis),
             history: history.map(Into::into),
             large_hashes: false,
             evict: cache.is_some(),
             evicted_keys: cache.map(|it| it.evicted),
-            evict_policy: cache.and_then(|it| it.policy),
+            evict_policy: cache.and_then(|it| it.policy).map(EvictionPolicy::as_str),
             hits: cache.map(|it| it.hits),
             misses: cache.map(|it| it.misses),
             dry_run: false,
-            losses: None,
+            evicts_keys: None,
+            evicts_bytes: None,
+            erases_history_bytes: None,
+            is_estimate: None,
         }
     }
 }
@@ -80,7 +130,10 @@ fn in_full(space: &Description, losses: Option<Losses>) -> Response {
     let described = Described {
         large_hashes: space.large_hashes,
         dry_run: losses.is_some(),
-        losses,
+        evicts_keys: losses.map(|losses| losses.evicts_keys),
+        evicts_bytes: losses.map(|losses| losses.evicts_bytes),
+        erases_history_bytes: losses.map(|losses| losses.erases_history_bytes),
+        is_estimate: losses.map(|losses| losses.is_estimate),
         ..Described::new(&space.info, space.history.as_ref(), space.cache)
     };
     Json(described).into_response()
@@ -90,7 +143,6 @@ fn in_full(space: &Description, losses: Option<Losses>) -> Response {
 #[derive(Serialize, ToSchema)]
 pub(super) struct Namespaces<'a> {
     /// The namespaces, ordered by name.
-    #[schema(value_type = Vec<json::Namespace>)]
     namespaces: Vec<Described<'a>>,
 }
 
@@ -133,7 +185,7 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
     path = "/v1/ns/{namespace}",
     tag = "namespaces",
     params(Namespace, ReadOptions),
-    responses((status = 200, description = "Its size and settings", body = json::Namespace))
+    responses((status = 200, description = "Its size and settings", body = Described))
 )]
 pub(super) async fn describe(
     Namespace(name): Namespace,
@@ -153,8 +205,8 @@ pub(super) async fn describe(
     tag = "namespaces",
     params(Namespace, Settings, CommonOptions, IdempotencyKey),
     responses(
-        (status = 200, description = "The result of a dry run", body = json::Namespace),
-        (status = 201, description = "The namespace was created", body = json::Namespace),
+        (status = 200, description = "The result of a dry run", body = Described),
+        (status = 201, description = "The namespace was created", body = Described),
     )
 )]
 pub(super) async fn create(
@@ -178,7 +230,7 @@ pub(super) async fn create(
     path = "/v1/ns/{namespace}",
     tag = "namespaces",
     params(Namespace, Settings, CommonOptions, IdempotencyKey),
-    responses((status = 200, description = "Its size and settings", body = json::Namespace))
+    responses((status = 200, description = "Its size and settings", body = Described))
 )]
 pub(super) async fn change(
     Namespace(name): Namespace,
