@@ -19,27 +19,6 @@ pub struct Member<'a> {
     pub client_address: &'a str,
     /// The address for other members.
     pub peer_address: &'a str,
-    /// The status of the member.
-    #[serde(flatten)]
-    pub state: MemberState<'a>,
-}
-
-impl<'a> From<&'a MemberStatus> for Member<'a> {
-    fn from(status: &'a MemberStatus) -> Self {
-        Self {
-            cluster_id: &status.cluster_id,
-            id: status.id.into(),
-            name: &status.name,
-            client_address: &status.client_address,
-            peer_address: &status.peer_address,
-            state: status.into(),
-        }
-    }
-}
-
-/// The status of a member.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct MemberState<'a> {
     /// `leader`, `follower`, `candidate`, `learner`, `forming`, `joining` or `stopping`.
     pub role: &'static str,
     /// The current term.
@@ -95,9 +74,14 @@ pub struct MemberState<'a> {
     pub notices: &'a [String],
 }
 
-impl<'a> From<&'a MemberStatus> for MemberState<'a> {
+impl<'a> From<&'a MemberStatus> for Member<'a> {
     fn from(status: &'a MemberStatus) -> Self {
         Self {
+            cluster_id: &status.cluster_id,
+            id: status.id.into(),
+            name: &status.name,
+            client_address: &status.client_address,
+            peer_address: &status.peer_address,
             role: status.role.as_str(),
             term: status.term.into(),
             leader: status.leader.map(Id),

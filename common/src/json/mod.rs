@@ -44,7 +44,7 @@ pub use history::{
     PastChange, Undone, UndoneKey,
 };
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};
-pub use member::{Member, MemberState, Transfer};
+pub use member::{Member, Transfer};
 pub use txn::{DocumentError, OperationOutcome, OperationResult, Place, Transaction, TxnReply};
 pub use watch::{Change, PreviousValue, change_type};
 
