@@ -112,7 +112,7 @@ pub(super) fn print(
         .transpose()
         .map_err(|error| rejected(error, source))?;
     let header = Line::header(namespace, None, revision).with_settings(settings.as_ref());
-    write_sorted(output, &header).map_err(unwritable)?;
+    write(output, &header).map_err(unwritable)?;
 
     // Write the keys, one page at a time.
     let mut list = List {
@@ -185,7 +185,7 @@ pub(super) fn print(
                     let Some(last) = blocks.last() else { break };
                     read.after = Some((last.layer, last.block));
                     for block in &blocks {
-                        write_sorted(output, &Line::block(block)).map_err(unwritable)?;
+                        write(output, &Line::block(block)).map_err(unwritable)?;
                     }
                 }
             }
@@ -229,11 +229,6 @@ fn pages(
 
 fn unwritable(error: io::Error) -> Failure {
     Failure::new(1, format!("cannot write the keys: {error}"))
-}
-
-/// Writes the fields in alphabetical order, as released versions of this command do for headers and blocks.
-fn write_sorted(output: &mut impl Write, line: &Line) -> io::Result<()> {
-    write(output, &serde_json::to_value(line)?)
 }
 
 fn write(output: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
