@@ -5,9 +5,7 @@ use std::time::Duration;
 use super::Client;
 use crate::{
     error::Error,
-    protocol::{
-        Cache, CacheInfo, CacheInfos, DescribeCaches, Description, ListCaches, SetEviction,
-    },
+    protocol::{CacheInfo, CacheInfos, DescribeCaches, Description, SetEviction},
     types::Consistency,
 };
 
@@ -23,12 +21,6 @@ impl Client {
     pub async fn set_eviction(&self, namespace: &str, is_on: bool) -> Result<(), Error> {
         let namespace = namespace.to_owned();
         self.write(SetEviction { namespace, is_on }).await
-    }
-
-    /// Returns the namespaces that evict keys. Only `raftnoded` and `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn caches(&self, consistency: Consistency) -> Result<Vec<Cache>, Error> {
-        self.read(ListCaches, consistency).await
     }
 
     /// Returns the policy and the counts of each cache. Only `raftnoded` and `raftctl` may use it.

@@ -10,7 +10,7 @@ pub struct SetEviction {
     pub is_on: bool,
 }
 
-/// Lists the caches that the user may describe, by name.
+/// Lists the caches that the user may describe, by name. Only clients of 0.6 send it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListCaches;
 

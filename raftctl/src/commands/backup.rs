@@ -492,11 +492,10 @@ async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result
     }
     output.remark("these backups and their log keep deleted values, including secrets");
     // The user may lack the right to see them.
-    let caches = client.caches(Consistency::default()).await;
-    if let Some(cache) = caches.unwrap_or_default().first() {
+    let caches = client.describe_caches(Consistency::default()).await;
+    if let Some((cache, _)) = caches.unwrap_or_default().pop_first() {
         output.caution(format!(
-            "the log also has every write to a cache such as {}; 1,000 small writes per second take about 29 GB a day",
-            cache.namespace
+            "the log also has every write to a cache such as {cache}; 1,000 small writes per second take about 29 GB a day"
         ));
     }
     Ok(())

@@ -154,7 +154,10 @@ pub(super) async fn fill(member: &Member, setup: Setup<'_>, part: &'static str) 
 /// Returns what [`content::dump`] does not show, as lines of JSON.
 pub(super) async fn dump(member: &Member, setup: Setup<'_>) -> String {
     let client = client(member);
-    let caches = client.caches(Consistency::STALE).await.expect("caches");
+    let caches = client
+        .read(common::protocol::ListCaches, Consistency::STALE)
+        .await;
+    let caches = caches.expect("caches");
     let tenants = client.etcd_tenants(Consistency::STALE).await;
     let mut lines = vec![json!({ "caches": caches, "etcd": tenants.expect("tenants") })];
     for part in PARTS {

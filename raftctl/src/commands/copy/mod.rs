@@ -292,8 +292,8 @@ async fn announce(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         return Ok(());
     }
     let (from, to) = (&route.from.namespace, &route.to.namespace);
-    let caches = job.impatient.caches(Default::default()).await;
-    if caches.is_ok_and(|all| all.iter().any(|it| it.namespace == *to)) {
+    let caches = job.impatient.describe_caches(Default::default()).await;
+    if caches.is_ok_and(|all| all.contains_key(to)) {
         output.shortfall(format!(
             "namespace {to:?} is a cache, so it may evict the moved keys"
         ));
