@@ -270,9 +270,7 @@ fn effect(it: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
 /// Returns why an undo could not restore all keys, if that is so.
 fn obstacle(census: &Census) -> Option<String> {
     const NOT_KEPT: &str = "the history cannot keep collections now";
-    let Some(loss) = &census.loss else {
-        return Some("This cluster is too old to say whether an undo is possible".to_owned());
-    };
+    let loss = census.loss.as_ref()?;
     let why = match loss.irreversible {
         Some(Irreversible::NoHistory) => "the namespace keeps no history",
         Some(_) => "memory or disk space is low",

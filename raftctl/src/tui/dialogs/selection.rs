@@ -62,7 +62,7 @@ pub(super) struct Census {
     pub(super) entries: Vec<Entry>,
     /// The number of all keys.
     pub(super) keys: u64,
-    /// The effect of a delete. None for other actions, and if the cluster is too old to know it.
+    /// The effect of a delete. `None` for other actions.
     pub(super) loss: Option<DeletePreview>,
 }
 

@@ -199,7 +199,8 @@ impl PeerServer {
         let fault = hello.fault(&self.node);
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
             let reply = match hello.request {
-                // The caller would conclude from a refusal that this release is too old, so ask it to try later.
+                // A refusal of a level means that this release lacks it, and a member of 0.6 reads the same into that of a
+                // comparison. So ask the caller to try later.
                 Request::Level(_) | Request::Compare { .. } => Reply::Later { message },
                 _ => Reply::Refused { message },
             };

@@ -192,7 +192,6 @@ impl Verdicts {
                 protocol::ask(self.consensus.keys(), address, expected, request, timeout).await;
             let answer = match reply {
                 Ok(Reply::Compared(answer)) => answer,
-                Ok(Reply::Refused { .. }) => Answer::Failed("runs an earlier release".to_owned()),
                 Ok(_) => Answer::Failed("is not ready".to_owned()),
                 Err(error) => {
                     Answer::Failed(format!("does not answer ({})", describe_io_error(&error)))
