@@ -202,7 +202,7 @@ pub struct ChangeSchedule {
 /// See [`ChangeSchedule`]. Members send the last four.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleChange {
-    /// Creates the schedule, or replaces its settings and resumes it. From feature level 1 on, equal settings
+    /// Creates the schedule, or replaces its settings and resumes it. Equal settings
     /// change nothing.
     Set(ScheduleSettings),
     /// Makes no more backups.

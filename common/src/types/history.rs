@@ -36,8 +36,7 @@ pub enum Moment {
     Revision(Revision),
     /// The state at this date by the leader's clock, in milliseconds since 1970.
     Date(u64),
-    /// The state this long before the cluster gets the request. The clock of the client has no effect, unless the
-    /// cluster runs release 0.2.
+    /// The state this long before the cluster gets the request. The clock of the client has no effect.
     Ago(Duration),
 }
 
@@ -72,7 +71,7 @@ pub struct HistoryInfo {
     /// The size.
     pub bytes: u64,
     /// How far an undo reaches. Only [`describe_histories`](crate::Client::describe_histories) and
-    /// [`describe_history`](crate::client::Namespace::describe_history) have it, from feature level 5 on.
+    /// [`describe_history`](crate::client::Namespace::describe_history) have it.
     #[serde(skip)]
     pub reach: Option<UndoReach>,
 }

@@ -43,7 +43,7 @@ impl Upgrade {
         })
     }
 
-    /// Returns "feature level 0 of 1", or "feature level 1" without an upgrade.
+    /// Returns "feature level 5 of 6", or "feature level 6" without an upgrade.
     pub(crate) fn words(&self) -> String {
         match self.is_in_progress() {
             false => format!("feature level {}", self.level),

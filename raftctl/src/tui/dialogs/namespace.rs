@@ -263,7 +263,7 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Previ
         {
             Some((None, _)) => "Its keys stay, but it cannot grow".to_owned(),
             Some((_, Some(lost))) => format!("This {lost}"),
-            // Cover both cases. The reply may be on its way, or the cluster may be too old for a dry run.
+            // Cover both cases. The reply may be on its way, or the dry run may have failed.
             _ => "If it is a cache, this evicts keys at once".to_owned(),
         };
         format!("! It exceeds the limit of {limit}.\n{outcome}.")

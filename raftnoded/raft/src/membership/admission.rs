@@ -160,7 +160,7 @@ mod tests {
         assert!(admit(&returned, &n5, Some(4)).is_err());
         assert_eq!(admit(&returned, &n5, Some(3)), admission(3, &[4]));
 
-        // An earlier release promotes first.
+        // A stored membership may have a replacement that votes beside the old member.
         let voting = replacing(&[1, 2, 3, 4]);
         assert_eq!(admit(&voting, &n3, Some(4)), admission(4, &[]));
 

@@ -147,7 +147,7 @@ fn better_leader(
     reports: &BTreeMap<u64, RoundTrips>,
     can_lead: impl Fn(u64) -> bool,
 ) -> Option<u64> {
-    // Without the report of a near voter, such as one of an earlier release, any leader would seem distant.
+    // Without the report of a near voter, any leader would seem distant.
     let mut measured = reports.values().flat_map(RoundTrips::keys);
     if measured.any(|id| *id != leader && !reports.contains_key(id)) {
         return None;

@@ -387,7 +387,6 @@ impl MemorySpace {
             return Ok(());
         }
         let (needed, limit) = (ByteSize(needed), ByteSize(self.limit));
-        // An older leader recognizes this refusal by the name of the setting.
         Err(format!(
             "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}"
         ))

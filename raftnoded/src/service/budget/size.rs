@@ -84,7 +84,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
 }
 
 pub(crate) fn of_history(reply: &HistoryReply) -> usize {
-    // The encoding of a reply lacks the fields that only newer clients get.
+    // The encoding of a reply lacks the fields that only `HistoryReply::Detailed` carries.
     let mut details = 0;
     let parts = match reply {
         HistoryReply::At(reply) => return of_reply(reply),
