@@ -121,7 +121,7 @@ test-all: test lint test-slow ## Run make test, make lint and make test-slow, as
 
 # The unit tests of the clients are all in the first tier. Those of the daemon run again, now with RocksDB and cloud storage.
 test-slow: setup-all previous-release ## Run the second tier: slow tests, RocksDB, fault scenarios and an upgrade
-	@$(CARGO_ROCKSDB) build $(FULL) --bins
+	@$(CARGO_ROCKSDB) build $(FULL) --bins --examples --test tests
 	$(call threads,2)
 	$(TEST_FULL) --lib --exclude raftnode --exclude raftctl
 	$(TEST_FULL) --test tests -- $(SLOW)
