@@ -43,6 +43,10 @@ async fn a_value_is_stored_once_and_can_be_restored_and_erased() {
     let raftctl = cluster.raftctl(0);
     let [first, second] = [(); 2].map(|()| random_value());
 
+    // RocksDB makes such files only once its tables have the feature level.
+    done(&raftctl, "put default small", b"value");
+    assert_eq!(stored(&cluster).len(), 0);
+
     // The history takes the first value where it is.
     for (value, copies) in [(&first, 1), (&second, 2)] {
         done(&raftctl, "put default page", value);
