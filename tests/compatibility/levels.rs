@@ -192,9 +192,13 @@ async fn refuse_newer_members(listener: TcpListener) {
         let Ok(hello) = read_frame(&mut socket).await else {
             continue;
         };
-        let ((_magic, version), _) =
-            postcard::take_from_bytes::<(u32, u32)>(&hello).expect("hello");
-        assert!(version > 9, "0.5 would accept the hello {hello:?}");
+        let ((_magic, version, request), _) =
+            postcard::take_from_bytes::<(u32, u32, u8)>(&hello).expect("hello");
+        let identify = 1;
+        assert!(
+            version > 9 || request == identify,
+            "0.5 would accept the hello {hello:?}"
+        );
 
         // Both ports encode a refusal in the same way.
         let refusal = HelloReply::Refused {

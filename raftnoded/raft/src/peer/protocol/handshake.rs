@@ -19,7 +19,7 @@ use crate::{
     types::{MemberId, MemberInfo, codec::WireLogId},
 };
 
-/// The version of this protocol, which each hello has. Members of 0.5 and earlier refuse it. So they never vote for this
+/// The version of this protocol. Members of 0.5 and earlier refuse a hello that has it. So they never vote for this
 /// member, and never acknowledge its entries.
 pub const PEER_PROTOCOL: u32 = 10;
 
@@ -59,9 +59,14 @@ pub struct Hello {
 
 impl Hello {
     pub fn new(request: Request) -> Self {
+        // Every release must tell who it is. Otherwise a recovery would overlook a majority that runs an old one.
+        let protocol = match request {
+            Request::Identify => *VERSIONS.start(),
+            _ => PEER_PROTOCOL,
+        };
         Self {
             magic: MAGIC,
-            protocol: PEER_PROTOCOL,
+            protocol,
             request,
         }
     }
@@ -405,5 +410,18 @@ mod tests {
         assert_eq!(own.fault(&node()), None);
         bytes.extend_from_slice(&[0]);
         assert!(Hello::read(&bytes).is_err());
+    }
+
+    #[test]
+    fn an_old_release_is_asked_who_it_is_and_nothing_else() {
+        assert_eq!(Hello::new(Request::Identify).protocol, 5);
+
+        let from = MemberId {
+            cluster: 1,
+            node: 1,
+            incarnation: 1,
+        };
+        let (to, channel) = (2, Channel::Append);
+        assert!(!Hello::new(Request::Open { from, to, channel }).may_be_outdated());
     }
 }
