@@ -279,6 +279,9 @@ impl Survey {
                     "stop that node, and start the member with its data; if the data is lost, `{replace}`"
                 ))
             }
+            ProblemCode::MemberUnreachable if seen.is_incompatible() => {
+                Some("install the current release there, and restart it".to_owned())
+            }
             ProblemCode::MemberUnreachable => Some(format!(
                 "start it again; if it is permanently lost, `{replace}`"
             )),

@@ -181,6 +181,14 @@ impl MemberReport {
         }
     }
 
+    /// Returns whether the member runs, but has a release that this program cannot talk to.
+    pub(crate) fn is_incompatible(&self) -> bool {
+        matches!(
+            self.answer,
+            Err(NoReport::Failed(Error::Incompatible { .. }))
+        )
+    }
+
     /// Explains the health; empty if its name says everything.
     pub(crate) fn detail(&self) -> String {
         match &self.answer {

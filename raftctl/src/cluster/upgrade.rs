@@ -100,7 +100,10 @@ impl Survey {
             (!names.is_empty()).then(|| names.join(", "))
         };
         let is_old = |it: &MemberDetails| it.supported_level < target;
-        let next = if let Some(down) = names(&|seen| !seen.is_up()) {
+        let next = if let Some(outdated) = names(&MemberReport::is_incompatible) {
+            // It takes no part, so its restart costs nothing.
+            NextStep::UpgradeMembers(outdated)
+        } else if let Some(down) = names(&|seen| !seen.is_up()) {
             // To stop a second member could cost the quorum.
             NextStep::StartMembers(down)
         } else if level >= target {
@@ -154,5 +157,20 @@ mod tests {
         assert_eq!(next(0, &[1, 1, 1]), NextStep::Finish);
         assert_eq!(next(1, &[1, 1, 1]), NextStep::None);
         assert_eq!(next(0, &[0, 0]), NextStep::StartMembers("n3".into()));
+    }
+
+    #[test]
+    fn a_member_of_an_old_release_needs_an_upgrade_and_no_start() {
+        let reply = |status: MemberStatus| {
+            let message = "too old".to_owned();
+            let refusal = NoReport::Failed(common::Error::Incompatible { message });
+            match status.name.as_str() {
+                "n3" => (status.client_address, Err(refusal)),
+                _ => (status.client_address.clone(), Ok(status)),
+            }
+        };
+        let replies = all_well().into_iter().map(reply).collect();
+        let survey = assemble_after(None, replies, std::time::Duration::ZERO).unwrap();
+        assert_eq!(survey.upgrade().next, NextStep::UpgradeMembers("n3".into()));
     }
 }

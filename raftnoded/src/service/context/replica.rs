@@ -16,8 +16,7 @@ use crate::redis::expiry::Calendar;
 const BASE_LEVEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Says why a member below the base level is of no use. The text follows its name.
-pub(crate) const BELOW_BASE_LEVEL: &str = "serves no data until the cluster has feature level 5; start a majority \
-                                           with this release, or run `raftctl upgrade finish` if the leader runs 0.6";
+pub(crate) const BELOW_BASE_LEVEL: &str = "serves no data until the cluster has feature level 5; start the other members with this release";
 
 /// The consensus and state of a member. They exist once it belongs to a cluster.
 pub struct Replica {
