@@ -130,7 +130,8 @@ impl<'a, C: Cluster> Writer<'a, C> {
 
     /// Returns whether a change can share a transaction with others.
     fn may_join(&self, change: &Change) -> bool {
-        !self.needs_parts(change) && !(self.destination.is_etcd && change.item.is_part())
+        let is_part_for_etcd = self.destination.is_etcd && change.item.is_part();
+        !self.needs_parts(change) && !is_part_for_etcd
     }
 
     /// Finds a smaller form for a group that is too large, or gives its only key up.
