@@ -1,6 +1,6 @@
 //! Starts tasks of tokio without compiling its scheduler again.
 //!
-//! tokio instantiates about 200 functions for each type that it spawns, and each closure or `async` block has a type of
+//! tokio instantiates many functions for each type that it spawns, and each closure or `async` block has a type of
 //! its own. These functions erase the type first. That costs an allocation for each task.
 
 use futures::future::BoxFuture;

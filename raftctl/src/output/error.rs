@@ -74,7 +74,7 @@ pub(crate) enum Failure {
         /// The stable name for scripts.
         code: &'static str,
         message: String,
-        /// Whether the user is told, after the message, that nothing was changed.
+        /// Whether the message ends with "nothing was changed".
         is_unchanged: bool,
         hint: Option<Hint>,
         is_retryable: bool,

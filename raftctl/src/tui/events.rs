@@ -23,7 +23,7 @@ pub(crate) struct Event {
     pub(crate) text: String,
 }
 
-/// What a member has reported at one time.
+/// One report of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
     pub(crate) status: MemberStatus,
@@ -116,7 +116,7 @@ fn new_alarms(problems: &[Problem], others: &[Problem]) -> Vec<String> {
         let count = |all: &[Problem]| all.iter().filter(|one| one.code == problem.code).count();
         count(problems) > count(others) && !others.contains(problem)
     };
-    // A member that rejects writes gets an event of its own.
+    // A member that rejects writes gets a separate event.
     let is_alarm =
         |problem: &&Problem| problem.severity > Severity::Notice && !problem.code.rejects_writes();
 

@@ -50,7 +50,7 @@ async fn assert_whole(cluster: &Cluster, release: &str) -> bool {
     has_doubtful
 }
 
-/// Reverts what the script has written at level 5: a value that RocksDB keeps in a file of its own, and a move.
+/// Reverts the recorded changes of level 5: a move, and a write to a value file of RocksDB.
 async fn undo_level_5(client: &Client) {
     for part in PARTS {
         let space = client.namespace(part);

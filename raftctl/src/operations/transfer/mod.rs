@@ -2,7 +2,7 @@
 //!
 //! A command turns its source into [`Change`]s, and prints the [`Report`]. The [`Writer`] does the rest: it forms
 //! transactions, splits those that are too large, and loads large collections into drafts. Its [`Progress`] says
-//! what is stored and what is in doubt, even if the command stops waiting.
+//! which keys are stored and which have an unknown outcome, even if the command stops waiting.
 //!
 //! | file | job |
 //! | --- | --- |

@@ -28,7 +28,7 @@ pub struct Failure {
     lacks_space: bool,
     /// Whether the files of the state or the log are damaged. The message then has no remedy, because a repair may follow.
     pub is_damage: bool,
-    /// Where the message advises to replace the member, if it does.
+    /// The byte range of the message that advises replacing the member.
     replacement: Option<Range<usize>>,
 }
 

@@ -124,7 +124,7 @@ impl Upgrade {
         let caller = [self.consensus.effective_members().remove(&caller)?];
         let probing = nodes::probe(self.consensus.keys(), &caller, BASE_LEVEL);
 
-        // The caller waits meanwhile. On a slow link, its own call needs most of its timeout.
+        // The probe delays the reply to the caller. A long probe would make that call time out on a slow link.
         let patience = Timeouts::first_call(self.consensus.timeouts().reply());
         let probed = tokio::time::timeout(patience, probing).await;
         let Ok(Err(Obstacle::Outdated { name, .. })) = probed else {

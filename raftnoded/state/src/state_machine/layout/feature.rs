@@ -1,4 +1,4 @@
-//! What each feature level has changed in `apply`.
+//! The behaviours of `apply` that depend on the feature level.
 //!
 //! A cluster serves data only from the [base level](common::protocol::BASE_LEVEL) on, so no other crate needs these. But
 //! old logs are replayed, and old states are read. The level of a released feature never changes.

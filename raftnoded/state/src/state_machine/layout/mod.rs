@@ -19,7 +19,7 @@
 //! | [`pieces`] | Large replies. |
 //! | [`record`] | The values of the engine. |
 //! | [`keys`] | The keys of the engine. |
-//! | [`feature`] | What each feature level has changed. |
+//! | [`feature`] | The behaviours that depend on the feature level. |
 
 pub(super) mod collection;
 pub(super) mod deadlines;
