@@ -12,8 +12,9 @@ use common::{
     protocol::{CheckStorage, StorageCheck},
     transport::MAX_TIMEOUT,
     types::{
-        BackupFile, ChangeSchedule, Consistency, KeptLog, ListSchedules, ProblemCode, Retention,
-        Schedule, ScheduleChange, ScheduleInfo, ScheduleSettings, Timing, VerifyBackupRequest,
+        BackupFile, ChangeSchedule, Consistency, FailedBackup, KeptLog, ListSchedules, NodeId,
+        ProblemCode, Retention, Schedule, ScheduleChange, ScheduleInfo, ScheduleSettings, Timing,
+        VerifyBackupRequest,
     },
 };
 
@@ -541,6 +542,31 @@ fn storage_hint(url: &str) -> String {
     format!("members read credentials from their environment, such as {variable}, when they start")
 }
 
+/// The attempts of the members at a requested backup.
+///
+/// Only the first attempt of each member extends the wait. Members try again at each scheduled time, so a frequent
+/// schedule that keeps failing is never idle.
+struct Attempts {
+    /// The time of the request.
+    due: u64,
+    /// The failures before the request. Their dates do not tell them apart, if a clock was wrong.
+    earlier: Vec<FailedBackup>,
+    /// The members that have failed since the request.
+    failed: BTreeSet<NodeId>,
+}
+
+impl Attempts {
+    /// Records a failure. Returns whether it is the first one of its member since the request.
+    fn add_failure(&mut self, failure: &FailedBackup) -> bool {
+        let is_new = failure.due >= self.due && !self.earlier.contains(failure);
+        is_new && self.failed.insert(failure.member)
+    }
+
+    fn has_failed(&self, member: NodeId) -> bool {
+        self.failed.contains(&member)
+    }
+}
+
 /// Requests a backup, and waits for it.
 async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
@@ -551,11 +577,12 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let due = before.requested.unwrap_or_default();
     let bar = output.progress(None, "{spinner} {binary_bytes} sent  {elapsed}");
 
-    // Remember the earlier failures, so that only new ones are reported. Their dates are not enough: earlier results
-    // may have later dates, if a clock was wrong.
-    let failures = before.failures.iter();
-    let mut seen: BTreeSet<_> = failures.map(|it| (it.member, it.at)).collect();
-    // `idle` is the time of the last sign of work: a new failure, or a running backup.
+    let mut attempts = Attempts {
+        due,
+        earlier: before.failures,
+        failed: BTreeSet::new(),
+    };
+    // `idle` is the time of the last sign of a first attempt.
     let mut idle = Instant::now();
     let gone = || {
         let name = name.to_owned();
@@ -575,15 +602,17 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
             break last;
         }
 
-        for failure in schedule.failures.iter().filter(|it| it.due >= due) {
-            if seen.insert((failure.member, failure.at)) {
+        for failure in &schedule.failures {
+            if attempts.add_failure(failure) {
                 output.note(Hint::of_member(&failure.reason));
                 idle = Instant::now();
             }
         }
         if let Some(running) = schedule.running {
             bar.set_position(running.bytes);
-            idle = Instant::now();
+            if !attempts.has_failed(running.member) {
+                idle = Instant::now();
+            }
         }
 
         if idle.elapsed() > IDLE_TIMEOUT {
@@ -667,6 +696,31 @@ fn describe(info: &ScheduleInfo, logs: &[KeptLog], cluster: Option<&Survey>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_attempt_of_a_member_extends_the_wait() {
+        let failure = |member, due| FailedBackup {
+            member,
+            due,
+            at: due + 1,
+            reason: "access denied".to_owned(),
+        };
+        let mut attempts = Attempts {
+            due: 100,
+            earlier: vec![failure(1, 900)],
+            failed: BTreeSet::new(),
+        };
+
+        // Neither failure belongs to the request, although the first has a later date.
+        assert!(!attempts.add_failure(&failure(1, 900)));
+        assert!(!attempts.add_failure(&failure(1, 90)));
+        assert!(!attempts.has_failed(1));
+
+        assert!(attempts.add_failure(&failure(1, 100)));
+        assert!(!attempts.add_failure(&failure(1, 110)));
+        assert!(attempts.has_failed(1) && !attempts.has_failed(2));
+        assert!(attempts.add_failure(&failure(2, 110)));
+    }
 
     #[test]
     fn a_retry_is_promised_only_while_the_schedule_has_the_request() {
