@@ -5,7 +5,10 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use common::types::{Problem, ProblemCode, Severity};
+use common::{
+    protocol::BASE_LEVEL,
+    types::{Problem, ProblemCode, Severity},
+};
 
 use super::{CatchUp, Health, Kind, MemberReport, NoReport, Survey, label, quorum, used_percent};
 use crate::output::{
@@ -194,7 +197,8 @@ impl Survey {
 
         // Choose the code of the finding. The first arm that matches wins.
         let code = match seen.health {
-            Health::Ok | Health::Joining => return None,
+            Health::Ok => return below_base_level(seen),
+            Health::Joining => return None,
             Health::Waiting if self.voters > 0 => {
                 let problem = Problem::new(
                     ProblemCode::NodeWaiting,
@@ -385,6 +389,16 @@ fn lacks_memory_to_catch_up(seen: &MemberReport) -> bool {
         )
     };
     has_stopped && behind(seen).is_some() && seen.problems().iter().any(is_memory)
+}
+
+/// Reports a member that follows a leader, but serves no data at the feature level of its cluster.
+fn below_base_level(seen: &MemberReport) -> Option<Finding> {
+    let details = seen.details.as_ref()?;
+    let what = format!("{} {}", label(&seen.member), details.unfit.as_ref()?);
+
+    // The member's reason has its own advice.
+    let problem = Problem::new(ProblemCode::MemberNotReady, what).without_remedy();
+    (details.level < BASE_LEVEL).then(|| Finding::about(seen, problem))
 }
 
 fn disk(seen: &MemberReport) -> Option<Finding> {

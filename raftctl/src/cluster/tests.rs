@@ -577,6 +577,24 @@ fn a_forming_node_alone_shows_an_outage_and_no_upgrade() {
 }
 
 #[test]
+fn a_member_below_the_base_level_is_not_ready() {
+    let reasons = |level, unfit: Option<&str>| {
+        let mut details = MemberDetails::default();
+        (details.level, details.unfit) = (level, unfit.map(str::to_owned));
+
+        let mut cluster = survey(all_well(), &[]);
+        cluster.add_details(&status(1, Role::Follower, Some(2)), &details);
+        cluster.reasons()
+    };
+    assert_eq!(reasons(3, Some("serves no data")), ["n1 serves no data"]);
+
+    // A member of 0.6 serves data at any level.
+    assert!(reasons(3, None).is_empty());
+    // Other findings judge a lag.
+    assert!(reasons(5, Some("is behind")).is_empty());
+}
+
+#[test]
 fn a_member_that_waits_for_disk_space_is_starting() {
     let waiting = MemberStatus {
         cluster_id: String::new(),
