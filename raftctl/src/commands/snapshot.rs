@@ -13,9 +13,10 @@ use common::{
     Client, Error,
     client::{Backup, Route},
     snapshot::{self, SNAPSHOT_VERSION, Summary},
+    task,
     types::{OpenBackupReply, TriggerSnapshotReply},
 };
-use tokio::{io::AsyncWriteExt, task};
+use tokio::io::AsyncWriteExt;
 use tokio_util::io::SyncIoBridge;
 
 use super::Invocation;
@@ -220,7 +221,7 @@ async fn copy(
 
     // The verifier blocks, so it runs on another thread and reads from a pipe.
     let (mut to_verifier, pipe) = tokio::io::duplex(VERIFIER_BUFFER);
-    let verifier = task::spawn_blocking(move || snapshot::verify(SyncIoBridge::new(pipe)));
+    let verifier = task::blocking(move || snapshot::verify(SyncIoBridge::new(pipe)));
 
     while let Some(bytes) = backup.next().await? {
         *has_written = true;
@@ -262,7 +263,7 @@ async fn verify(path: &Path, invocation: &Invocation) -> Result<(), Failure> {
 
     let file = BufReader::with_capacity(VERIFIER_BUFFER, bar.wrap_read(reader));
     let read = move || snapshot::verify(file);
-    let verified = task::spawn_blocking(read).await;
+    let verified = task::blocking(read).await;
     bar.finish_and_clear();
 
     let (header, summary) = verified?

@@ -8,11 +8,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Error, transport::MAX_REPLY_BYTES, types::DEFAULT_MAX_VALUE_BYTES};
-use tokio::{
-    sync::mpsc::{self, Receiver},
-    task,
-};
+use common::{Error, task, transport::MAX_REPLY_BYTES, types::DEFAULT_MAX_VALUE_BYTES};
+use tokio::sync::mpsc::{self, Receiver};
 
 use crate::output::{Failure, warning};
 
@@ -68,7 +65,7 @@ impl Source {
     /// # Errors
     /// If the file cannot be read or is too large.
     pub(crate) async fn read(self, what: &'static str) -> Result<Bytes, Failure> {
-        let read = task::spawn_blocking(|| {
+        let read = task::blocking(|| {
             let mut bytes = Vec::new();
             let mut limited = self.reader.take(MAX_REPLY_BYTES as u64 + 1);
             limited.read_to_end(&mut bytes).map(|_| bytes)
@@ -104,8 +101,8 @@ pub(crate) fn items(
         ));
     }
 
-    // Read in another thread, because a pipe may block.
-    task::spawn_blocking(move || {
+    // Read in another thread, because a pipe may block. It reports through the channel, so nobody awaits it.
+    let reading = task::blocking(move || {
         let mut given = arguments.into_iter().map(Ok).peekable();
         let mut lines = Lines::new(io::stdin(), is_raw).items();
         let items: &mut dyn Iterator<Item = _> = match given.peek() {
@@ -134,6 +131,7 @@ pub(crate) fn items(
 
         let _ = sender.blocking_send(Ok(part));
     });
+    drop(reading);
     Ok(parts)
 }
 
@@ -142,7 +140,7 @@ pub(crate) fn items(
 /// # Errors
 /// If stdin cannot be read.
 pub(crate) async fn first_line() -> Result<Option<Bytes>, Failure> {
-    task::spawn_blocking(|| Lines::new(io::stdin(), false).next().transpose()).await?
+    task::blocking(|| Lines::new(io::stdin(), false).next().transpose()).await?
 }
 
 /// The lines of a pipe. Unless `is_raw`, it is decoded, CR also ends a line, and blank lines are skipped.
