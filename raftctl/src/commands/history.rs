@@ -425,8 +425,8 @@ fn report(
 }
 
 /// Returns the name of a kind, as `raftctl watch` prints it, and its color.
-fn kind(change: &PastChange) -> (&'static str, Tone) {
-    match change.event.kind {
+pub(super) fn kind(kind: EventKind) -> (&'static str, Tone) {
+    match kind {
         EventKind::Put => ("put", Tone::Good),
         EventKind::Delete => ("delete", Tone::Bad),
         EventKind::Expire => ("expire", Tone::Warning),
@@ -452,7 +452,7 @@ struct TypedChange<'a> {
 
 fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types) -> Record {
     let event = &change.event;
-    let (kind, tone) = kind(change);
+    let (kind, tone) = kind(event.kind);
     let is_put = event.kind == EventKind::Put;
     let value = (with_values && is_put && !change.lacks_value).then_some(&event.value);
     let old = event
@@ -495,7 +495,7 @@ fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types)
 /// Returns a change as a heading and a diff.
 fn patch(namespace: &str, change: &PastChange, types: Types, color: bool) -> String {
     let event = &change.event;
-    let (kind, tone) = kind(change);
+    let (kind, tone) = kind(event.kind);
     let heading = [
         Some(Tone::Heading.paint(&format!("revision {}", event.revision), color)),
         Some(date_in_seconds(event.at_ms)),

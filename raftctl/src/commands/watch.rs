@@ -17,7 +17,7 @@ use common::{
 };
 use rustix::process::Signal;
 
-use super::Invocation;
+use super::{Invocation, history};
 use crate::{
     args::bytes,
     mistakes::{
@@ -281,16 +281,14 @@ fn parts(item: &WatchItem) -> Parts<'_> {
 /// Returns the record that is printed for an item.
 fn change(namespace: &str, item: &WatchItem) -> Record {
     let parts = parts(item);
-    let name = change_type(item);
-    let tone = match name {
-        "put" => Tone::Good,
-        "delete" | "namespace_deleted" => Tone::Bad,
-        "expire" | "resync" => Tone::Warning,
-        _ => Tone::Normal,
+    let tone = match item {
+        WatchItem::Event(event) => history::kind(event.kind).1,
+        WatchItem::Resync => Tone::Warning,
+        WatchItem::Entry(_) | WatchItem::Ready => Tone::Normal,
     };
 
     Record::new()
-        .field("type", name)
+        .field("type", change_type(item))
         .tone(tone)
         .json("namespace", namespace)
         .field("key", parts.key)

@@ -316,3 +316,14 @@ pub(crate) fn lifetime(millis: Option<&str>, ttl: Option<&str>) -> Result<Lifeti
     };
     parsed.map(Lifetime::Ttl)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::cause;
+
+    #[test]
+    fn the_cause_of_an_error_has_no_position() {
+        let error = serde_json::from_str::<serde_json::Value>("{\"a\" 1}").unwrap_err();
+        assert_eq!(cause(&error), "expected `:`");
+    }
+}

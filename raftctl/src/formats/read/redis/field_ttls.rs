@@ -1,7 +1,7 @@
 //! Finds the fields of hashes that expire. raftnode has no TTLs for fields, so they become permanent.
 
 use common::types::Element;
-use redis::{Connection, RedisResult, cmd, pipe};
+use redis::{Connection, RedisError, RedisResult, cmd, pipe};
 
 use crate::formats::read::{Sink, excerpt};
 
@@ -15,7 +15,7 @@ impl FieldTtls {
         // Without arguments, because the error for an unknown command repeats them, and must be text.
         let probe = cmd("HPTTL").exec(redis);
         Self {
-            is_refused: probe.is_err_and(|error| error.to_string().contains("unknown command")),
+            is_refused: probe.is_err_and(|error| is_unknown_command(&error)),
         }
     }
 
@@ -64,5 +64,28 @@ impl FieldTtls {
             sink.warn_of("field TTL", text);
         }
         Ok(())
+    }
+}
+
+/// Returns whether the server lacks a command. Only the text tells that, because wrong arguments have the same code.
+fn is_unknown_command(error: &RedisError) -> bool {
+    error.to_string().contains("unknown command")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_command_differs_from_wrong_arguments() {
+        let is_unknown = |reply: &str| {
+            let value = redis::parse_redis_value(reply.as_bytes());
+            is_unknown_command(&value.and_then(redis::Value::extract_error).unwrap_err())
+        };
+        let unknown = "-ERR unknown command 'HPTTL', with args beginning with: \r\n";
+        assert!(is_unknown(unknown));
+
+        let known = "-ERR wrong number of arguments for 'hpttl' command\r\n";
+        assert!(!is_unknown(known));
     }
 }
