@@ -13,8 +13,8 @@ use common::{
     transport::MAX_TIMEOUT,
     types::{
         BackupFile, ChangeSchedule, Consistency, FailedBackup, KeptLog, ListSchedules, NodeId,
-        ProblemCode, Retention, Schedule, ScheduleChange, ScheduleInfo, ScheduleSettings, Timing,
-        VerifyBackupRequest,
+        ProblemCode, Retention, Role, Schedule, ScheduleChange, ScheduleInfo, ScheduleSettings,
+        Timing, VerifyBackupRequest,
     },
 };
 
@@ -202,7 +202,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         Command::Ls(NameArg { name }) => list(name, invocation).await,
         Command::AcceptLoss(NameArg { name }) => accept_loss(name, invocation).await,
         Command::Verify { name, file: wanted } => {
-            let verified = ask(invocation, async |client, route| {
+            let verified = ask(invocation, Role::Follower, async |client, route| {
                 let request = VerifyBackupRequest {
                     schedule: name.clone(),
                     file: wanted.clone(),
@@ -241,8 +241,7 @@ async fn accept_loss(name: &str, invocation: &Invocation) -> Result<(), Failure>
     let accept = async |client: &Client, route| check_storage(client, route, name, true).await;
 
     // `raftctl health` shows the storage as the leader sees it.
-    let members = members_for_storage(invocation, true).await?;
-    let check = ask_in_turn(invocation, members, accept).await?;
+    let check = ask(invocation, Role::Leader, accept).await?;
 
     output.table(
         check
@@ -265,7 +264,7 @@ async fn accept_loss(name: &str, invocation: &Invocation) -> Result<(), Failure>
 /// Lists the backups of a schedule, and how far its log reaches.
 async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let (files, periods, check) = ask(invocation, async |client, route| {
+    let (files, periods, check) = ask(invocation, Role::Follower, async |client, route| {
         let files = client.list_backups_from(route.clone(), name, STORAGE_TIMEOUT);
         let periods = client.list_periods_from(route.clone(), name, STORAGE_TIMEOUT);
         let check = check_storage(client, route, name, false);
@@ -327,20 +326,14 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks the members one after the other, followers first, until one replies.
+/// Asks the members about a storage one after the other, until one replies. Those that cannot use a storage come last.
+///
+/// `preferred` says whether the leader or the followers come first.
 async fn ask<T>(
     invocation: &Invocation,
+    preferred: Role,
     question: impl AsyncFn(&Client, Route) -> Result<T, Error>,
 ) -> Result<T, Failure> {
-    let members = members_for_storage(invocation, false).await?;
-    ask_in_turn(invocation, members, question).await
-}
-
-/// Returns the members in the order in which they are asked about a storage. Those that cannot use one come last.
-async fn members_for_storage(
-    invocation: &Invocation,
-    prefers_leader: bool,
-) -> Result<Vec<(String, Route)>, Failure> {
     let cluster = invocation.survey().await?;
     let mut members = Vec::from_iter(cluster.membership());
 
@@ -352,29 +345,16 @@ async fn members_for_storage(
             seen.answer.is_err(),
             lacks_storage,
             seen.health != Health::Ok,
-            seen.leads() != prefers_leader,
+            seen.leads() != (preferred == Role::Leader),
         )
     });
 
-    let routes = members.iter().map(|seen| {
-        (
-            label(&seen.member).to_owned(),
-            cluster.route_to(&seen.member),
-        )
-    });
-    Ok(routes.collect())
-}
-
-async fn ask_in_turn<T>(
-    invocation: &Invocation,
-    members: Vec<(String, Route)>,
-    question: impl AsyncFn(&Client, Route) -> Result<T, Error>,
-) -> Result<T, Failure> {
     let output = &invocation.output;
     let client = invocation.client();
     let mut members = members.into_iter().peekable();
-    while let Some((name, route)) = members.next() {
-        match question(&client, route).await {
+    while let Some(seen) = members.next() {
+        let name = label(&seen.member);
+        match question(&client, cluster.route_to(&seen.member)).await {
             Err(error @ (Error::Unreachable { .. } | Error::ShuttingDown))
                 if members.peek().is_some() =>
             {
