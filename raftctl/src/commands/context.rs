@@ -37,7 +37,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
 
     match command {
         Command::Ls => {
-            if let Err(failure) = contexts.find(None) {
+            if let Err(failure) = contexts.find_current() {
                 output::warning(&format!(
                     "{failure}; `raftctl context use NAME` selects one"
                 ));
@@ -54,9 +54,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
         }
         Command::Use { name } => {
             Contexts::select(name)?;
-            if let Some(context) = contexts.find(Some(name))? {
-                warn_if_overridden(name, context);
-            }
+            warn_if_overridden(name, contexts.get(name)?);
 
             let record = Record::new().field("name", name);
             output.done_as(

@@ -110,25 +110,25 @@ impl Contexts {
         self.current.as_deref()
     }
 
-    /// Returns a context by name, or the current one, if there is one.
+    /// Returns the current context with its name, if there is one.
     ///
     /// # Errors
-    /// If the named or the current context does not exist.
-    pub(crate) fn find(&self, name: Option<&str>) -> Result<Option<&Context>, Failure> {
-        match (name, self.current()) {
-            (Some(name), _) => self.get(name).map(Some),
-            (None, Some(current)) => self.contexts.get(current).map(Some).ok_or_else(|| {
-                let message = format!("the current context {current:?} does not exist");
-                Failure::new(Exit::NOT_FOUND, "context_not_found", message).with_hint(
-                    "`raftctl context ls` lists them, and `raftctl context use NAME` selects one",
-                )
-            }),
-            (None, None) => Ok(None),
-        }
+    /// If the file names a current context that does not exist.
+    pub(crate) fn find_current(&self) -> Result<Option<(&str, &Context)>, Failure> {
+        let Some(name) = self.current() else {
+            return Ok(None);
+        };
+        let context = self.contexts.get(name).ok_or_else(|| {
+            let message = format!("the current context {name:?} does not exist");
+            let hint =
+                "`raftctl context ls` lists them, and `raftctl context use NAME` selects one";
+            Failure::new(Exit::NOT_FOUND, "context_not_found", message).with_hint(hint)
+        })?;
+        Ok(Some((name, context)))
     }
 
     /// Returns a context by name.
-    pub(super) fn get(&self, name: &str) -> Result<&Context, Failure> {
+    pub(crate) fn get(&self, name: &str) -> Result<&Context, Failure> {
         self.contexts.get(name).ok_or_else(|| {
             let message = format!("there is no context {name:?}");
             Failure::new(Exit::NOT_FOUND, "context_not_found", message).with_hint(

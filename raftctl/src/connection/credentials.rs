@@ -212,7 +212,7 @@ impl AccessArgs {
 
         // Nothing was given. Use the current context, or else the member on this machine, or else the default address.
         let contexts = Contexts::load()?;
-        match contexts.current().zip(contexts.find(None)?) {
+        match contexts.find_current()? {
             Some(current) => Access::of_context(current, None, None),
             None => Ok(local::access(None).unwrap_or_else(|_| Access::new(endpoints, None))),
         }

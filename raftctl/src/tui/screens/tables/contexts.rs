@@ -61,21 +61,19 @@ pub(crate) fn item(name: &str, endpoints: &[String], is_shown: bool, is_default:
 /// Leaves the default context as it is: commands in other terminals must not follow the dashboard.
 fn switch(it: &mut Dashboard) {
     match it.subject::<String>().map(target).transpose() {
-        Ok(target) => it.next = target.flatten(),
+        Ok(target) => it.next = target,
         Err(failure) => it.shared.show_error(failure.in_full()),
     }
 }
 
-fn target(name: String) -> Result<Option<Target>, Failure> {
+fn target(name: String) -> Result<Target, Failure> {
     let contexts = Contexts::load()?;
-    let Some(context) = contexts.find(Some(&name))? else {
-        return Ok(None);
-    };
+    let context = contexts.get(&name)?;
     let token = context.token.as_ref();
     let token = token.map(|token| parse_token(token, "the stored token"));
-    Ok(Some(Target {
+    Ok(Target {
         name,
         endpoints: context.endpoints.clone(),
         credentials: token.transpose()?.map(Credentials::new),
-    }))
+    })
 }
