@@ -73,7 +73,7 @@ pub(super) async fn run(
     }
     if cluster.is_closed {
         let ca = token::authority(invocation).await?;
-        let token = token::create(ca, None, "", Some(INVITATION), invocation).await?;
+        let token = token::create(ca, None, Some(INVITATION), invocation).await?;
         command += &option("token", token.reveal());
     } else if is_exposed {
         command += " --insecure";

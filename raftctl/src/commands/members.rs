@@ -554,9 +554,7 @@ impl Changes<'_> {
             return Err(Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint));
         }
 
-        self.invocation
-            .output
-            .note(Hint::of_member(&effect.to_string()));
+        self.show_effect(Change::Remove(seen));
 
         // A forced change needs the name of the member. Otherwise ask only if a working voter is lost.
         let clause = format!("this {verb} {}", described(seen));

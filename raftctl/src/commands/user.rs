@@ -99,7 +99,7 @@ async fn add(
     };
     let client = invocation.connect().await?;
     client.write(ChangeAccess::SetGrants(set)).await?;
-    let token = token::create(ca, Some(name), "", expires, invocation).await;
+    let token = token::create(ca, Some(name), expires, invocation).await;
     let token = token.map_err(|failure| {
         let done = format!("user {name} was created without a token");
         let hint = hint!["create one with ", command(format!("token new {name}"))];

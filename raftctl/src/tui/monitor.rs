@@ -194,15 +194,13 @@ impl Monitor {
     pub(crate) fn routes(&self) -> BTreeSet<Route> {
         let mut routes: BTreeSet<Route> = self.endpoints.iter().map(Route::from).collect();
         let probe = |endpoint: &String| self.probes.get(endpoint);
-        let replies =
-            |it: &&String| probe(it).is_some_and(|it| it.error.is_none() && it.replied.is_some());
 
         // A node without a cluster cannot relay, so any other endpoint that replies comes first.
         let lacks_cluster = |endpoint: &&String| {
             let status = probe(endpoint).and_then(|polled| polled.status.as_ref());
             status.is_none_or(|status| status.members.is_empty())
         };
-        let replying = self.endpoints.iter().filter(replies);
+        let replying = self.endpoints.iter().filter(|it| self.replies_at(it));
         let relay = replying.min_by_key(lacks_cluster);
 
         for seen in self.survey.iter().flat_map(Survey::membership) {
@@ -239,12 +237,14 @@ impl Monitor {
     pub(crate) fn substitute_for(&self, address: &str) -> Option<&str> {
         self.probes.get(address)?.error.as_ref()?;
 
-        let replies = |other: &&String| {
-            let probe = self.probes.get(*other);
-            probe.is_some_and(|probe| probe.error.is_none() && probe.replied.is_some())
-        };
         let mut addresses = self.endpoints.iter().chain(self.probes.keys());
-        addresses.find(replies).map(String::as_str)
+        addresses.find(|it| self.replies_at(it)).map(String::as_str)
+    }
+
+    /// Returns whether the last poll of an address has succeeded.
+    fn replies_at(&self, address: &str) -> bool {
+        let probe = self.probes.get(address);
+        probe.is_some_and(|probe| probe.error.is_none() && probe.replied.is_some())
     }
 
     /// Returns the name of each member and the route on which it is polled, healthy followers first.
@@ -432,7 +432,6 @@ impl Monitor {
         let result = result.map_err(NoReport::Other);
         let result = result.and_then(|reply| self.admit(address, &reply.0).map(|()| reply));
         let probe = self.probes.entry(address.to_owned()).or_default();
-        let down_since = probe.down_since;
         match result {
             Ok((status, activity)) => {
                 probe.status = Some(status);
@@ -452,16 +451,14 @@ impl Monitor {
                 self.report_status(address);
             }
             Err(reason) => {
-                probe.down_since = down_since.or(Some(now));
+                let was_up = probe.down_since.is_none() && probe.status.is_some();
+                probe.down_since.get_or_insert(now);
                 probe.away_since.get_or_insert(now);
+                probe.error = Some(reason.clone());
 
                 // Only the first failure of a member that was up is an event.
-                let was_up = down_since.is_none() && probe.status.is_some();
-                let text = format!("{} is down ({reason})", self.name_at(address));
-                if let Some(probe) = self.probes.get_mut(address) {
-                    probe.error = Some(reason);
-                }
                 if was_up {
+                    let text = format!("{} is down ({reason})", self.name_at(address));
                     self.add_event(theme::BAD, text);
                 }
             }

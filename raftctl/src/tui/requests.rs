@@ -228,11 +228,9 @@ impl Requests {
         query: Browse,
         apply: impl FnOnce(&mut Dashboard, Result<BrowsePage, String>) + Send + 'static,
     ) {
-        let read = move |client: Client, consistency| {
-            let query = query.clone();
-            async move { client.read(query, consistency).await }
-        };
-        self.run(read_anywhere(self.client.clone(), read), |it, page| {
+        let client = self.client.clone();
+        let read = async move { read_query(&client, query).await };
+        self.run(read, |it, page| {
             let page = page.inspect_err(|error| it.shared.rights.on_error(error));
             apply(it, page.map_err(|error| reason(&error)));
         });

@@ -184,7 +184,6 @@ pub(super) async fn authority(invocation: &Invocation) -> Result<KeyHash, Failur
 pub(super) async fn create(
     ca: KeyHash,
     user: Option<&str>,
-    label: &str,
     ttl: Option<Duration>,
     invocation: &Invocation,
 ) -> Result<Token, Failure> {
@@ -196,7 +195,7 @@ pub(super) async fn create(
     let create = ChangeAccess::CreateToken(CreateToken {
         hash: token.hash(),
         user: user.map(str::to_owned),
-        label: label.to_owned(),
+        label: String::new(),
         ttl,
     });
     invocation.connect().await?.write(create).await?;
