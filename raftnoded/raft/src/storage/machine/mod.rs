@@ -43,7 +43,7 @@ use std::{
     time::Instant,
 };
 
-use common::protocol::{Bookmark, Message};
+use common::protocol::Message;
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder,
@@ -56,10 +56,7 @@ use raftnoded_base::{
 };
 use raftnoded_state::{
     hub::Hub,
-    state_machine::{
-        self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge,
-        Upkeep,
-    },
+    state_machine::{self, Action, Applied, Applier, Proposal, Upkeep},
 };
 use tempfile::TempPath;
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -312,15 +309,16 @@ impl Machine {
             let began = Instant::now();
             let done = self.apply_first(&mut pending, is_large).await?;
             self.progress.apply_durations.record(began.elapsed());
+            let applied = done.applied;
 
             // Update what this member keeps beside the engine. The applied index goes last, because it releases the
             // reads that wait for these entries.
-            for purge in &done.purges {
+            for purge in &applied.purges {
                 self.hub.purge(purge);
             }
-            self.hub.erasures().add(done.erased);
-            self.hub.ledger().add(done.popped);
-            for bookmark in &done.bookmarks {
+            self.hub.erasures().add(applied.erased);
+            self.hub.ledger().add(applied.popped);
+            for bookmark in &applied.bookmarks {
                 self.hub.bookmarks().add(bookmark);
             }
             self.clock.observe(done.clock);
@@ -335,18 +333,18 @@ impl Machine {
             }
 
             // Pass the messages to the subscribers.
-            if done.lost_notifications {
+            if applied.lost_notifications {
                 self.hub.channels().lose_notifications();
             }
-            self.deliver(done.messages).await?;
+            self.deliver(applied.messages).await?;
 
             // Pass the events to the watchers.
-            self.hub.touch(&done.touched);
-            if let Some(skipped) = done.skipped {
+            self.hub.touch(&applied.touched);
+            if let Some(skipped) = applied.skipped {
                 self.hub.skip_to(skipped);
             }
             if let Some(last) = done.last {
-                let (events, large_changes) = (done.events, done.large_changes);
+                let (events, large_changes) = (applied.events, applied.large_changes);
                 if events.len() > MANY_EVENTS {
                     let hub = self.hub.clone();
                     run_blocking(move || hub.publish(last.index(), events, large_changes)).await?;
@@ -495,7 +493,7 @@ impl DecodedEntry {
     }
 }
 
-/// What is left to do after a batch was written to the engine. Most fields come from [`Applied`].
+/// What is left to do after a batch was written to the engine.
 struct Done {
     /// One reply for each entry, in order.
     replies: Vec<Reply>,
@@ -503,26 +501,8 @@ struct Done {
     last: Option<LogId>,
     /// The cluster's clock after the entries.
     clock: u64,
-    /// The events for watchers.
-    events: Vec<Event>,
-    /// The events of large changes, which watchers get when their change is complete.
-    large_changes: LargeChangeEvents,
-    /// The keys whose expiry may have changed, without an event.
-    touched: Vec<Event>,
-    /// The past values that the hub must drop from earlier events. This has nothing to do with a purge of the log.
-    purges: Vec<Purge>,
-    /// The commands that have erased values.
-    erased: Vec<Erased>,
-    /// The messages for subscribers.
-    messages: Vec<Message>,
-    /// Whether `messages` lacks keyspace notifications, because there were too many.
-    lost_notifications: bool,
-    /// The positions of scans.
-    bookmarks: Vec<Bookmark>,
-    /// The jobs that clients have popped.
-    popped: Vec<Popped>,
-    /// The last entry with too many events. `events` has only those after it.
-    skipped: Option<u64>,
+    /// The effects of the entries, without the writes.
+    applied: Applied,
     /// The new membership, if the batch changed it.
     members: Option<AppliedMembers>,
     /// The [work](raftnoded_base::engine::Batch::work) that the batch took.
@@ -613,28 +593,16 @@ fn apply_batch(
 
     let clock = applier.clock();
     let work = applier.work();
-    let Applied {
-        writes,
-        events,
-        large_changes,
-        skipped,
-        touched,
-        purges,
-        erased,
-        messages,
-        lost_notifications,
-        bookmarks,
-        popped,
-        access,
-    } = applier.finish(last.map(position));
+    let mut applied = applier.finish(last.map(position));
 
     // Publish a change of the rights before the write, so that nobody reads new data with old rights.
-    if let Some(access) = access {
+    if let Some(access) = applied.access {
         access_revision.store(access, Ordering::Release);
     }
 
     // Drop the view first, or the write would keep the old values for it.
     drop(bulk_view);
+    let writes = std::mem::take(&mut applied.writes);
     engine.write(writes).map_err(io::Error::other)?;
     pending.drain(..replies.len());
 
@@ -642,16 +610,7 @@ fn apply_batch(
         replies,
         last,
         clock,
-        events,
-        large_changes,
-        skipped,
-        touched,
-        purges,
-        erased,
-        messages,
-        lost_notifications,
-        bookmarks,
-        popped,
+        applied,
         members,
         work,
     })
