@@ -12,12 +12,15 @@
 use std::{
     collections::BTreeSet,
     ffi::OsString,
-    fs::{self, File},
-    io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
-use raftnoded_base::process::{failure::Failure, private_file};
+use raftnoded_base::process::{
+    failure::Failure,
+    files::{remove, sync},
+    private_file,
+};
 use raftnoded_raft::{log::seal::SealFile, types::MemberId};
 
 use super::identity::Store;
@@ -176,7 +179,7 @@ impl DamageFiles {
             if fs::hard_link(&from, &to).is_err() {
                 fs::copy(&from, &to)?;
             }
-            File::open(&to)?.sync_all()?;
+            sync(&to)?;
         }
         sync(log)?;
         // The new log may lack entries of the old one that a later leader has replaced.
@@ -198,20 +201,4 @@ fn names_in(directory: &Path) -> io::Result<BTreeSet<OsString>> {
     fs::read_dir(directory)?
         .map(|entry| Ok(entry?.file_name()))
         .collect()
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
-}
-
-/// Removes a file or a directory, if it exists.
-fn remove(path: &Path) -> io::Result<()> {
-    let removed = match path.is_dir() {
-        true => fs::remove_dir_all(path),
-        false => fs::remove_file(path),
-    };
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
-    }
 }

@@ -8,6 +8,7 @@ mod container;
 pub mod deadline;
 pub mod disk;
 pub mod failure;
+pub mod files;
 pub mod gather;
 pub mod logging;
 pub mod memory;

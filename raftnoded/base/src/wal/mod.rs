@@ -96,6 +96,7 @@ use space::Space;
 use writer::{Shared, Writer};
 
 use crate::limits::MAX_PAYLOAD;
+use crate::process::files;
 
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Record, RecordPosition, RecordRef, encoded_size};
@@ -173,7 +174,7 @@ impl Wal {
         if !dir.is_dir() {
             std::fs::create_dir_all(&dir).map_err(OpenError::io("create", &dir))?;
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                segment::sync_dir(parent).map_err(OpenError::io("sync", parent))?;
+                files::sync(parent).map_err(OpenError::io("sync", parent))?;
             }
         }
 
@@ -275,7 +276,7 @@ impl Wal {
         // The oldest is deleted first.
         match segment::segment_path(dir, before_segment.saturating_sub(1)).try_exists()? {
             true => Ok(false),
-            false => segment::sync_dir(dir).map(|()| true),
+            false => files::sync(dir).map(|()| true),
         }
     }
 

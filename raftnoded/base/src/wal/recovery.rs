@@ -8,9 +8,10 @@ use std::sync::Arc;
 use super::Visit;
 use super::error::OpenError;
 use super::record::{HEADER, RecordPosition, Role};
-use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path, sync_dir};
+use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path};
 use super::space::SPARES;
 use super::window::Window;
+use crate::process::files;
 
 pub(super) struct Recovered {
     pub segments: BTreeMap<u32, Arc<Segment>>,
@@ -51,7 +52,7 @@ pub(super) fn recover(
     for segment in dead.iter().rev() {
         let spare = spare_path(dir, segment.sequence);
         std::fs::rename(&segment.path, &spare)
-            .and_then(|()| sync_dir(dir))
+            .and_then(|()| files::sync(dir))
             .map_err(OpenError::io("retire", &segment.path))?;
         spares.push(spare);
     }
@@ -81,7 +82,7 @@ pub(super) fn recover(
     }
     last.truncate(last.end(), segment_bytes)
         .map_err(OpenError::io("truncate", &last.path))?;
-    sync_dir(dir).map_err(OpenError::io("sync", dir))?;
+    files::sync(dir).map_err(OpenError::io("sync", dir))?;
 
     let end = RecordPosition::new(last.sequence, last.end());
     let segments: Vec<_> = segments.into_iter().map(Arc::new).collect();

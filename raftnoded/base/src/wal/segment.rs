@@ -22,7 +22,7 @@ use super::error::{OpenError, copy_of};
 use super::record::{HEADER, Header, Role};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
-use crate::process::page_cache;
+use crate::process::{files, page_cache};
 
 /// Bytes of the header, before the first record.
 pub(super) const PAGE: u32 = 4096;
@@ -79,11 +79,6 @@ impl Name {
             number(name.strip_prefix("spare-")?).map(|_| Self::Spare)
         }
     }
-}
-
-/// Makes creations, renames and removals in `dir` durable.
-pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 fn encode_header(sequence: u32, nonce: u64) -> [u8; HEADER_BYTES] {
@@ -159,7 +154,7 @@ impl Segment {
         let filled = file.metadata()?.len() as u32;
         let segment = Self::new(sequence, path, &page, file, filled, hook);
         bug!(UnsyncedSegmentName, return Ok(segment));
-        sync_dir(dir)?;
+        files::sync(dir)?;
         Ok(segment)
     }
 

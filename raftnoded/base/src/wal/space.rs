@@ -9,13 +9,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::segment::{IoHook, PAGE, Segment, spare_path, sync_dir};
+use super::segment::{IoHook, PAGE, Segment, spare_path};
+use crate::process::files::{self, ignore_missing};
 use crate::process::release::Obsolete;
 
 /// Zero-filled bytes kept in front of the write position.
@@ -126,11 +127,11 @@ impl Space {
         let sequence = self.list().last().map_or(0, |active| active.sequence) + 1;
         stock.retired_before = sequence;
         while let Some(spare) = stock.spares.last() {
-            remove(spare)?;
+            ignore_missing(std::fs::remove_file(spare))?;
             stock.spares.pop();
         }
         if let Some(next) = &stock.next {
-            remove(&next.path)?;
+            ignore_missing(std::fs::remove_file(&next.path))?;
             stock.next = None;
         }
         stock.next = Some(self.make(stock, sequence)?);
@@ -265,26 +266,18 @@ impl Space {
         let spare = spare_path(&self.dir, oldest.sequence);
         // A full disk may have no room for the new name.
         if is_wanted && std::fs::rename(&oldest.path, &spare).is_ok() {
-            sync_dir(&self.dir)?;
+            files::sync(&self.dir)?;
             stock.spares.push(spare);
         } else {
             let obsolete = Obsolete::open(&oldest.path);
-            remove(&oldest.path)?;
+            ignore_missing(std::fs::remove_file(&oldest.path))?;
             // Sync first, so that a crash cannot bring back a truncated segment.
-            sync_dir(&self.dir)?;
+            files::sync(&self.dir)?;
             drop((stock, oldest));
             obsolete.release(next_step);
         }
         failpoint!(WalReleaseAfter);
         Ok(true)
-    }
-}
-
-/// Removes a file, unless another program has done so.
-fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed,
     }
 }
 

@@ -14,7 +14,7 @@ use std::{
 
 use raftnoded_base::process::{
     failure::{DATA, Failure},
-    shell,
+    files, shell,
 };
 
 use super::{give_to_owner, remove, scratch, sync_all};
@@ -79,14 +79,14 @@ impl Draft {
     /// Leaves an empty draft folder, and nothing of an earlier attempt.
     fn start_over(&self) -> io::Result<()> {
         fs::create_dir_all(self.workplace())?;
-        File::open(&self.data_dir)?.sync_all()?;
+        files::sync(&self.data_dir)?;
 
         scratch::remove_abandoned(&self.data_dir);
         for part in PARTS.iter().filter(|_| self.is_unfinished) {
-            remove_entry(&self.data_dir.join(part))?;
+            files::remove(&self.data_dir.join(part))?;
         }
         for entry in fs::read_dir(self.workplace())? {
-            remove_entry(&entry?.path())?;
+            files::remove(&entry?.path())?;
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Draft {
         self.is_unfinished = true;
         for part in PARTS.iter().filter(|part| new.join(part).exists()) {
             let moved = fs::rename(new.join(part), data_dir.join(part));
-            let synced = moved.and_then(|()| File::open(&data_dir)?.sync_all());
+            let synced = moved.and_then(|()| files::sync(&data_dir));
             synced.map_err(Failure::io("write", &data_dir))?;
         }
 
@@ -205,16 +205,6 @@ impl BackupEntries {
                 backup::is_cluster(name) || name == log::FOLDER || name.ends_with(".snap")
             }),
         }
-    }
-}
-
-/// Removes a file or a directory, if it exists.
-fn remove_entry(path: &Path) -> io::Result<()> {
-    match fs::symlink_metadata(path) {
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
     }
 }
 

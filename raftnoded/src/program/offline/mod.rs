@@ -79,7 +79,10 @@ use common::{protocol::Lineage, types::FeatureLevel};
 use raftnoded_base::{
     engine::{Batch, Engine, Memory},
     limits::MIN_OVERSHOOT,
-    process::failure::{DATA, Failure, SETTINGS},
+    process::{
+        failure::{DATA, Failure, SETTINGS},
+        files::ignore_missing,
+    },
     tls::{Keys, ca::AuthorityFile},
 };
 use raftnoded_raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles};
@@ -408,12 +411,7 @@ pub(crate) fn remember(
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Failure::io("remove", path)(error))
-        }
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_dir_all(path)).map_err(Failure::io("remove", path))
 }
 
 /// Returns the size of a log's segments.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::EngineError;
 use crate::process::disk::may_get_space;
+use crate::process::files::{self, ignore_missing};
 
 const POINTER: &str = "CURRENT";
 const TEMPORARY: &str = "CURRENT.new";
@@ -107,9 +108,7 @@ impl Directory {
 
     /// Makes the entries of the directory durable.
     pub fn sync(&self) -> Result<(), EngineError> {
-        File::open(&self.path)
-            .and_then(|directory| directory.sync_all())
-            .map_err(failed("sync", &self.path))
+        files::sync(&self.path).map_err(failed("sync", &self.path))
     }
 
     /// Deletes what an interrupted replacement left.
@@ -125,12 +124,7 @@ impl Directory {
     /// Deletes a database, if it exists.
     pub fn remove(&self, generation: u64) -> Result<(), EngineError> {
         let path = self.database(generation);
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(failed("delete", &path)(error))
-            }
-            _ => Ok(()),
-        }
+        ignore_missing(fs::remove_dir_all(&path)).map_err(failed("delete", &path))
     }
 
     /// Returns the bytes of all files, except those that are deleted during the call.

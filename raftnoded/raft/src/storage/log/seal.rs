@@ -27,7 +27,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
-use raftnoded_base::process::disk::is_disk_full;
+use raftnoded_base::process::{disk::is_disk_full, files};
 use raftnoded_state::state_machine::{Position, hash_bytes};
 
 use crate::types::{
@@ -93,10 +93,7 @@ impl SealFile {
     }
 
     pub(super) fn remove(&self) -> io::Result<()> {
-        match fs::remove_file(&self.path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            removed => removed,
-        }
+        files::ignore_missing(fs::remove_file(&self.path))
     }
 
     /// Opens the file, and makes its name durable.
@@ -106,7 +103,7 @@ impl SealFile {
         file.set_len(FILE_BYTES as u64)?;
 
         if let Some(directory) = self.path.parent() {
-            File::open(directory)?.sync_all()?;
+            files::sync(directory)?;
         }
         Ok(file)
     }
