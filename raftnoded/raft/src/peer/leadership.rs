@@ -13,7 +13,7 @@
 use std::{
     collections::VecDeque,
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use common::types::{Election, ElectionCause};
@@ -21,7 +21,7 @@ use openraft::{Instant as _, async_runtime::WatchReceiver};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::table::Peers;
+use super::{date::wall_clock, table::Peers};
 use crate::{
     storage::machine::RaftHandle,
     timing::Timing,
@@ -427,10 +427,9 @@ impl Elections {
                 self.cause_of(former, last_heard, missed_since)
             }
         };
-        let date = SystemTime::now().duration_since(UNIX_EPOCH);
         let election = Election {
             term: leader.term,
-            at_ms: u64::try_from(date.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            at_ms: u64::try_from(wall_clock().as_millis()).unwrap_or(u64::MAX),
             from: former.map(|former| former.leader),
             to: leader.leader,
             leaderless: now.saturating_duration_since(outage_began),

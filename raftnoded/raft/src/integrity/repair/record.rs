@@ -2,15 +2,11 @@
 //!
 //! Its file has a line for each repair, with the seconds since 1970. A word follows unless the whole state was replaced.
 
-use std::{
-    io,
-    path::PathBuf,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{io, path::PathBuf, time::Duration};
 
 use common::types::{Problem, ProblemCode};
 
-use crate::storage::machine::files::SnapshotFiles;
+use crate::{peer::date::wall_clock, storage::machine::files::SnapshotFiles};
 
 const FILE: &str = "repairs";
 
@@ -43,14 +39,15 @@ impl Repairs {
         let text = files.read(FILE);
         let all = text.lines().filter_map(parse);
         Self(
-            all.filter(|(at, _)| now().abs_diff(*at) < DAY.as_secs())
+            all.filter(|(at, _)| wall_clock().as_secs().abs_diff(*at) < DAY.as_secs())
                 .collect(),
         )
     }
 
     /// Adds a repair to the record. Blocks.
     pub fn add(files: &SnapshotFiles, subject: Repaired) -> io::Result<()> {
-        let all = Self::read(files).0.into_iter().chain([(now(), subject)]);
+        let now = wall_clock().as_secs();
+        let all = Self::read(files).0.into_iter().chain([(now, subject)]);
         let lines = all.map(|(at, subject)| match subject {
             Repaired::State => format!("{at}\n"),
             Repaired::File => format!("{at} file\n"),
@@ -71,9 +68,4 @@ impl Repairs {
         let message = format!("{name} has repaired damaged files {how_often} within a day");
         Some(Problem::new(ProblemCode::Repaired, message))
     }
-}
-
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |it| it.as_secs())
 }
