@@ -27,10 +27,7 @@ use raftnoded_base::process::connections::LogLimit;
 use raftnoded_raft::{LateAnswer, ProposeError};
 use raftnoded_state::state_machine;
 use serde::Serialize;
-use tokio::{
-    runtime::Handle,
-    task::{JoinHandle, spawn_blocking},
-};
+use tokio::{runtime::Handle, task::JoinError};
 
 use super::accounts::Accounts;
 use crate::{
@@ -186,7 +183,10 @@ impl AuditLog {
     }
 
     /// Writes a line to the log, or starts to write it to the file. If that fails, it is in the log, too.
-    fn write(&self, mut line: Line) -> Option<JoinHandle<io::Result<()>>> {
+    fn write(
+        &self,
+        mut line: Line,
+    ) -> Option<BoxFuture<'static, Result<io::Result<()>, JoinError>>> {
         let Some(file) = self.file.clone() else {
             line.log();
             return None;
@@ -194,7 +194,7 @@ impl AuditLog {
         line.at = json::time::date(backup::now());
         line.member.clone_from(&self.member);
         // The disk may hang.
-        Some(spawn_blocking(move || {
+        Some(common::task::blocking(move || {
             let written = line.append_to(&file);
             if let Err(error) = &written {
                 tracing::error!(%error, file = %file.display(), "cannot write to the audit log");

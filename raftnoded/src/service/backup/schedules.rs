@@ -24,6 +24,7 @@ use std::{
 
 use common::{
     Error,
+    json::millis,
     protocol::Outcome,
     types::{
         BackupFile, ChangeSchedule, Problem, ProblemCode, Role, RunningBackup, Schedule,
@@ -324,7 +325,7 @@ impl Scheduler {
         // Encode the state on another thread, and upload the chunks as they come.
         let name = backup::file_name(date, revision, &self.node.name, kind, is_manual);
         let (sender, chunks) = mpsc::channel(CHUNKS);
-        let encoding = tokio::task::spawn_blocking(move || {
+        let encoding = common::task::blocking(move || {
             while let Some(chunk) = writer.next_chunk()? {
                 if sender.blocking_send(chunk).is_err() {
                     break;
@@ -438,10 +439,6 @@ fn earliest(schedule: &Schedule, member: u64, due: u64, pause: u64, now: u64) ->
     let waits = waits.filter(|(since, _)| *since <= now.saturating_add(millis(MAX_SKEW)));
     let ends = waits.map(|(since, wait)| since.saturating_add(wait));
     ends.max().unwrap_or(0)
-}
-
-fn millis(time: Duration) -> u64 {
-    time.as_millis() as u64
 }
 
 /// Returns the schedules of a cluster.

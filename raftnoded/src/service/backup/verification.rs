@@ -46,7 +46,7 @@ impl Fault {
 /// Reads a backup to its end.
 pub(super) async fn read_backup(storage: &Storage, name: &str) -> Result<(Header, Summary), Fault> {
     let file = storage.read(name).await.map_err(Fault::unread)?;
-    let reading = tokio::task::spawn_blocking(|| state_machine::verify(SyncIoBridge::new(file)));
+    let reading = common::task::blocking(|| state_machine::verify(SyncIoBridge::new(file)));
 
     match reading.await.map_err(Fault::unread)? {
         Ok(read) => Ok(read),
@@ -127,7 +127,7 @@ impl Reading<'_> {
     async fn read_log(&self, file: &LogFile) -> Result<(), Fault> {
         let bytes = self.stock.storage.read_log(file).await;
         let (named, bytes) = (file.clone(), bytes.map_err(Fault::unread)?);
-        let decoding = tokio::task::spawn_blocking(move || LogContent::decode(&named, &bytes));
+        let decoding = common::task::blocking(move || LogContent::decode(&named, &bytes));
         let content = decoding.await.map_err(Fault::unread)?;
         let content = content.map_err(Fault::Damaged)?;
 
