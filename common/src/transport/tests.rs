@@ -189,3 +189,12 @@ async fn a_large_read_counts_as_many_operations() {
     socket.read_exact(&mut message).await.unwrap();
     assert_eq!(all - operations_left().await, 1 + 2);
 }
+
+#[test]
+fn an_error_of_the_system_is_described_without_its_number() {
+    let error = std::io::Error::from_raw_os_error(2);
+    assert!(error.to_string().contains('2'), "{error}");
+
+    let described = super::describe_io_error(&error);
+    assert_eq!(described, "No such file or directory");
+}

@@ -200,6 +200,19 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_account_is_a_lack_of_credentials() {
+        let environment = [
+            ("AZURE_STORAGE_ACCOUNT_KEY", "dGVzdA=="),
+            ("AZURE_STORAGE_ENDPOINT", "http://127.0.0.1:1"),
+        ];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value.to_owned()));
+
+        let store = open("az", "backups", Duration::ZERO, &environment);
+        let error = store.map(drop).unwrap_err().to_string();
+        assert!(error.contains("has no credentials"), "{error}");
+    }
+
+    #[test]
     fn empty_padded_and_unrelated_variables_do_no_harm() {
         for (name, value) in [
             ("AWS_ACCESS_KEY_ID", "test\r\n"),

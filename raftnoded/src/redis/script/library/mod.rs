@@ -257,3 +257,23 @@ fn shape(lua: &Lua, table: &Table) -> mlua::Result<(usize, Option<usize>)> {
     })?;
     limits::spend(lua, 10 + count as u64).map(|()| (count, highest))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_error_of_lua_about_a_full_stack_is_recognized() {
+        // A function in C may have 8,000 values, and `table.sort` asks for 40 besides its arguments.
+        let lua = Lua::new();
+        for call in [
+            "unpack, {}, 1, 9000",
+            "string.byte, ('x'):rep(9000), 1, 9000",
+            "table.sort, {}, nil, unpack({}, 1, 7980)",
+        ] {
+            let script = format!("return select(2, pcall({call}))");
+            let message: String = lua.load(script.as_str()).eval().unwrap();
+            assert!(is_stack_error(message.as_bytes()), "{message}");
+        }
+    }
+}
