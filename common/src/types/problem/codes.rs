@@ -211,7 +211,7 @@ codes! {
             "check that the storage is mounted, and put the files back; or run `raftctl backup accept-loss`";
         /// The member cannot use the storage of a backup schedule.
         BackupStorageUnusable = "backup_storage_unusable", Notice,
-            "give it the --backup-dir, the mount or the credentials of the other members";
+            "check --backup-dir, the mount, the credentials and the other variables of the storage; the message has the cause";
         /// Old backups were not deleted.
         BackupRetentionFailed = "backup_retention_failed", Problem,
             "check that the members may delete files at the destination";
