@@ -436,6 +436,7 @@ impl Error {
     /// Returns the cause of each error whose message adds that promise.
     fn refusal(&self) -> Option<String> {
         Some(match self {
+            // The member or the cluster cannot serve the request.
             Self::NoLeader { reason } => format!("no leader: {reason}"),
             Self::Overloaded { reason, .. } => format!("the member is overloaded ({reason})"),
             Self::DeadlineExceeded { timeout } => {
@@ -450,6 +451,7 @@ impl Error {
                 first_cluster,
             } => two_clusters(address, cluster, first, first_cluster),
 
+            // A change of the membership is refused.
             Self::QuorumAtRisk {
                 voters,
                 reachable,
@@ -461,6 +463,7 @@ impl Error {
                 format!("another membership change is in progress ({what})")
             }
 
+            // Another revision is in the way, or the wanted one is missing.
             Self::UndoConflict {
                 namespace,
                 key,
@@ -506,11 +509,13 @@ impl Error {
             Self::ViewNotFound => ErrorCode::ViewNotFound,
             Self::BackupNotFound => ErrorCode::BackupNotFound,
             Self::StorageFailed { .. } => ErrorCode::StorageFailed,
+
             Self::MemberNotFound { .. } => ErrorCode::MemberNotFound,
             Self::MemberExists { .. } => ErrorCode::MemberExists,
             Self::NodeUnavailable { .. } => ErrorCode::NodeUnavailable,
             Self::QuorumAtRisk { .. } => ErrorCode::QuorumAtRisk,
             Self::ChangeInProgress { .. } => ErrorCode::ChangeInProgress,
+
             Self::ReadOnly { .. } => ErrorCode::ReadOnly,
             Self::TooStale { .. } => ErrorCode::TooStale,
             Self::TooLarge { .. } => ErrorCode::TooLarge,
@@ -523,6 +528,7 @@ impl Error {
             Self::Internal { .. } => ErrorCode::Internal,
             Self::UpgradeRequired { .. } => ErrorCode::UpgradeRequired,
             Self::UpgradeBlocked { .. } => ErrorCode::UpgradeBlocked,
+
             Self::NoHistory { .. } => ErrorCode::NoHistory,
             Self::RevisionUnavailable {
                 is_future: true, ..
