@@ -13,11 +13,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::json::export::Settings;
+use common::{json::export::Settings, task};
+use futures::future::BoxFuture;
 use indicatif::ProgressBar;
 use tokio::{
     sync::mpsc::{self, Receiver},
-    task::{self, JoinHandle},
+    task::JoinError,
 };
 
 use super::{Args, lists::Lists};
@@ -204,7 +205,7 @@ impl Source {
         let (name, progress, limit) = (self.name(), bar.clone(), args.batch as usize);
         let (sender, events) = mpsc::channel(2);
         let (copy, is_verbose, is_dry_run) = (target.clone(), output.is_verbose(), args.dry_run);
-        let thread = task::spawn_blocking(move || {
+        let thread = task::blocking(move || {
             let mut send = |event| {
                 match &event {
                     Event::Batch(batch) if unit != Unit::Line => {
@@ -269,7 +270,7 @@ pub(super) struct Reader {
     pub(super) target: Target,
     again: Option<Again>,
     events: Receiver<Event>,
-    thread: JoinHandle<Result<(), Failure>>,
+    thread: BoxFuture<'static, Result<Result<(), Failure>, JoinError>>,
     is_empty: bool,
     fails_if_empty: bool,
     /// What the user probably meant, if the source turns out to have nothing.
