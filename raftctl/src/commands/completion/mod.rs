@@ -38,7 +38,7 @@ const VARIABLE: &str = "RAFTCTL_COMPLETE";
 /// The script of clap splits words at `:`, quotes nothing, and expands a `*` in a completion.
 const BASH: &str = include_str!("raftctl.bash");
 
-/// The value of [`VARIABLE`] in [`BASH`]. Saved copies of clap's script set `bash`, and keep working.
+/// The value of [`VARIABLE`] in [`BASH`].
 const BASH_LINE: &str = "bash-line";
 
 /// Completes at the first Tab if zsh loads the script as the file `_raftctl`.
@@ -124,9 +124,7 @@ fn command(cli: Command, topics: &[&'static str], shell: &str, typed: &[OsString
     let parser = cli.clone().ignore_errors(true);
     let request = Request {
         shell: shell.to_owned(),
-        typed: parser
-            .try_get_matches_from(joined(typed))
-            .unwrap_or_default(),
+        typed: parser.try_get_matches_from(typed).unwrap_or_default(),
     };
     let mut command = with_names(cli, "", &Arc::new(request));
     if !typed
@@ -209,19 +207,4 @@ impl Request {
         };
         is_printable && !name.starts_with('-') && (is_quoted || shell::word(name) == name)
     }
-}
-
-/// Joins words that bash has split at `:` and `=`, such as `127.0.0.1:7420`.
-fn joined(typed: &[OsString]) -> Vec<OsString> {
-    let mut words: Vec<OsString> = Vec::new();
-    let mut continues = false;
-    for word in typed {
-        let separates = word == ":" || word == "=";
-        match words.last_mut() {
-            Some(last) if continues || separates => last.push(word),
-            _ => words.push(word.clone()),
-        }
-        continues = separates;
-    }
-    words
 }
