@@ -51,8 +51,8 @@ pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postc
 pub(crate) use rotation::Reload;
 pub(crate) use socket::secure;
 pub use socket::{
-    BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, certificate_pem, connect, key_of,
-    refuse_tls, server_config,
+    Credentials, MEMBER_NAME, Peer, Socket, certificate_pem, connect, key_of, refuse_tls,
+    server_config,
 };
 
 /// The lowest version that [`Client`](crate::Client) and the members of this release speak: that of raftnode 0.6.

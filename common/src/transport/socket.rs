@@ -58,7 +58,7 @@ pub enum Socket {
     /// Plaintext.
     Plain(TcpStream),
     /// TLS 1.3.
-    Tls(Box<TlsStream<BufferedTcp>>),
+    Tls(Box<TlsStream<TcpStream>>),
 }
 
 impl Socket {
@@ -66,7 +66,7 @@ impl Socket {
     pub fn tcp(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
-            Self::Tls(stream) => &stream.get_ref().0.socket,
+            Self::Tls(stream) => stream.get_ref().0,
         }
     }
 
@@ -170,54 +170,6 @@ impl AsyncWrite for Socket {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
-    }
-}
-
-/// The TCP connection below TLS. Despite its name, it has no buffer.
-#[derive(Debug)]
-pub struct BufferedTcp {
-    socket: TcpStream,
-}
-
-impl From<TcpStream> for BufferedTcp {
-    fn from(socket: TcpStream) -> Self {
-        Self { socket }
-    }
-}
-
-impl AsyncRead for BufferedTcp {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for BufferedTcp {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, parts)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(cx)
     }
 }
 
@@ -509,7 +461,7 @@ impl Credentials {
     /// If the server does not speak TLS, or the connection breaks.
     pub async fn encrypt(&self, socket: TcpStream) -> io::Result<Socket> {
         let name = ServerName::try_from(MEMBER_NAME).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(name, socket.into());
+        let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(name, socket);
         Ok(Socket::Tls(Box::new(TlsStream::from(stream.await?))))
     }
 }

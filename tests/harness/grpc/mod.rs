@@ -276,9 +276,7 @@ impl Grpc {
         };
         let socket = TcpStream::connect(&*self.address).await?;
         socket.set_nodelay(true)?;
-        let stream = tls
-            .connect(socket.peer_addr()?.ip().into(), socket.into())
-            .await?;
+        let stream = tls.connect(socket.peer_addr()?.ip().into(), socket).await?;
         Ok(Socket::Tls(Box::new(stream.into())))
     }
 }

@@ -104,7 +104,7 @@ impl Handshakes {
         let [ours, others, grpc, old_grpc] =
             [&self.ours, &self.others, &self.grpc, &self.old_grpc].map(Arc::clone);
         let handshake = async move {
-            let begun = LazyConfigAcceptor::new(Acceptor::default(), socket.into()).await?;
+            let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await?;
             let hello = begun.client_hello();
             let config = match is_grpc(&hello) {
                 true if has_tls13(&hello) => grpc,
