@@ -101,7 +101,7 @@ impl Authority {
 
     /// Checks that clients accept a certificate of this CA for these names.
     pub fn check(&self, names: &[String]) -> Result<(), String> {
-        self.own.check_authority()?;
+        self.own.may_sign?;
         let chain = self.certify(&new_key()?, names)?;
         if key_of(&chain[1]).is_none() {
             return Err(
@@ -144,7 +144,7 @@ impl Authority {
         names: &[String],
     ) -> Result<Vec<CertificateDer<'static>>, String> {
         let mut params = authority();
-        if let Some(identifier) = self.own.key_identifier() {
+        if let Some(identifier) = self.own.key_identifier.clone() {
             params.key_identifier_method = KeyIdMethod::PreSpecified(identifier);
         }
         let issuer = Issuer::from_params(&params, &self.key);

@@ -9,16 +9,8 @@ use common::{
 };
 use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::CertificateDer;
-use yasna::{Tag, construct_der, models::ObjectIdentifier, parse_der, tags::TAG_UTCTIME};
-
-const KEY_IDENTIFIER: &[u64] = &[2, 5, 29, 14];
-const KEY_USAGE: &[u64] = &[2, 5, 29, 15];
-const BASIC_CONSTRAINTS: &[u64] = &[2, 5, 29, 19];
-const EXTENDED_KEY_USAGE: &[u64] = &[2, 5, 29, 37];
-const SERVER_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 1];
-
-/// `keyCertSign` in the first byte of the key usage.
-const SIGNS_CERTIFICATES: u8 = 0x04;
+use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
+use yasna::{construct_der, parse_der};
 
 /// The position of the issuer among the signed fields of version 3.
 const ISSUER: usize = 3;
@@ -34,88 +26,52 @@ pub(super) struct Parsed {
     pub(super) issuer: Vec<u8>,
     pub(super) subject: Vec<u8>,
     pub(super) key: KeyHash,
+    /// The identifier by which certificates refer to the key of this one.
+    pub(super) key_identifier: Option<Vec<u8>>,
+    /// Whether the extensions allow signing the certificates of servers.
+    pub(super) may_sign: Result<(), &'static str>,
     validity: Validity,
-    extensions: Vec<(ObjectIdentifier, Vec<u8>)>,
 }
 
 impl Parsed {
     pub(super) fn new(certificate: &[u8]) -> Option<Self> {
-        // A certificate is a sequence whose first element has the signed fields.
-        let signed = fields(fields(certificate)?.first()?)?;
-
-        // The version has the tag 0, and is optional: version 1 starts with the serial number, and has no extensions.
-        let has_version = explicit(signed.first()?, 0).is_some();
-        let [
-            _serial,
-            _algorithm,
-            issuer,
-            validity,
-            subject,
-            key,
-            rest @ ..,
-        ] = &signed[usize::from(has_version)..]
-        else {
-            return None;
-        };
-        let validity = fields(validity)?;
-
-        // The extensions have the tag 3. Each has its id first and its value last, with an optional flag in between.
-        let extensions = match rest.iter().find_map(|field| explicit(field, 3)) {
-            Some(extensions) => fields(&extensions)?,
-            None => Vec::new(),
-        };
-        let extension = |der: &Vec<u8>| {
-            let parts = fields(der)?;
-            let id = parse_der(parts.first()?, |it| it.read_oid()).ok()?;
-            Some((id, parse_der(parts.last()?, |it| it.read_bytes()).ok()?))
-        };
+        let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+        let mut extensions = certificate.iter_extensions();
+        let key_identifier = extensions.find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0.to_vec()),
+            _ => None,
+        });
 
         Some(Self {
-            issuer: issuer.clone(),
-            subject: subject.clone(),
-            key: KeyHash::of(key),
+            issuer: certificate.issuer().as_raw().to_vec(),
+            subject: certificate.subject().as_raw().to_vec(),
+            key: KeyHash::of(certificate.public_key().raw),
+            key_identifier,
+            may_sign: may_sign(&certificate),
             validity: Validity {
-                start: time(validity.first()?)?,
-                end: time(validity.get(1)?)?,
+                start: certificate.validity().not_before.timestamp(),
+                end: certificate.validity().not_after.timestamp(),
             },
-            extensions: extensions.iter().filter_map(extension).collect(),
         })
     }
+}
 
-    fn extension(&self, id: &[u64]) -> Option<&[u8]> {
-        let mut extensions = self.extensions.iter();
-        let (_, value) = extensions.find(|(found, _)| found.components() == id)?;
-        Some(value)
+/// Checks the extensions of a CA. A certificate that lists no usages allows all.
+fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), &'static str> {
+    if !certificate.is_ca() {
+        return Err("its certificate is not that of a CA: basicConstraints lacks CA:TRUE");
     }
 
-    /// Returns the identifier by which certificates refer to the key of this one.
-    pub(super) fn key_identifier(&self) -> Option<Vec<u8>> {
-        parse_der(self.extension(KEY_IDENTIFIER)?, |it| it.read_bytes()).ok()
+    let usage = certificate.key_usage();
+    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign())) {
+        return Err("the keyUsage of its certificate lacks keyCertSign");
     }
 
-    /// Checks that the extensions allow signing the certificates of servers.
-    pub(super) fn check_authority(&self) -> Result<(), &'static str> {
-        let is_ca =
-            |constraints: &[u8]| parse_der(fields(constraints)?.first()?, |it| it.read_bool()).ok();
-        if self.extension(BASIC_CONSTRAINTS).and_then(is_ca) != Some(true) {
-            return Err("its certificate is not that of a CA: basicConstraints lacks CA:TRUE");
-        }
-        let signs = |usage: &[u8]| {
-            let bits = parse_der(usage, |it| it.read_bitvec_bytes());
-            bits.is_ok_and(|(bits, _)| bits.first().is_some_and(|it| it & SIGNS_CERTIFICATES != 0))
-        };
-        if !self.extension(KEY_USAGE).is_none_or(signs) {
-            return Err("the keyUsage of its certificate lacks keyCertSign");
-        }
-        let serves = |usage: &[u8]| {
-            let purposes = parse_der(usage, |it| it.collect_sequence_of(|it| it.read_oid()));
-            purposes.is_ok_and(|all| all.iter().any(|it| it.components() == SERVER_AUTH))
-        };
-        match self.extension(EXTENDED_KEY_USAGE).is_none_or(serves) {
-            true => Ok(()),
-            false => Err("the extendedKeyUsage of its certificate lacks serverAuth"),
-        }
+    let usage = certificate.extended_key_usage();
+    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth)) {
+        return Err("the extendedKeyUsage of its certificate lacks serverAuth");
     }
+    Ok(())
 }
 
 /// Replaces the issuer of a certificate that `key` has signed, and signs it again.
@@ -144,20 +100,6 @@ fn sequence(fields: &[Vec<u8>]) -> Vec<u8> {
     construct_der(|it| {
         it.write_sequence(|it| fields.iter().for_each(|field| it.next().write_der(field)));
     })
-}
-
-/// Returns the content of a field if it has this tag.
-fn explicit(field: &[u8], tag: u64) -> Option<Vec<u8>> {
-    let tag = Tag::context(tag);
-    parse_der(field, |it| it.read_tagged(tag, |it| it.read_der())).ok()
-}
-
-fn time(field: &[u8]) -> Option<i64> {
-    let time = parse_der(field, |time| match time.lookahead_tag()? {
-        TAG_UTCTIME => Ok(*time.read_utctime()?.datetime()),
-        _ => Ok(*time.read_generalized_time()?.datetime()),
-    });
-    Some(time.ok()?.unix_timestamp())
 }
 
 /// When a certificate is valid, in seconds since 1970.
