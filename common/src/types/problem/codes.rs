@@ -250,7 +250,7 @@ codes! {
         /// A member does not respond.
         MemberUnreachable = "member_unreachable", Problem,
             "start it again, or replace it";
-        /// A member is starting, stopping or looking for a leader.
+        /// A member is starting, stopping, looking for a leader, or waiting for feature level 5.
         MemberNotReady = "member_not_ready", Problem,
             "wait, and check its log if that lasts";
         /// A member is far behind the leader.
