@@ -8,7 +8,8 @@ use common::{
 };
 
 use super::{
-    Answer, OpenRun, Plan, Reply, Request, collections::unsigned, integer, option, syntax_error,
+    Answer, OpenRun, Plan, Reply, Request, collections::unsigned, integer, not_negative, option,
+    parse, syntax_error,
 };
 use crate::redis::reply::WRONG_TYPE;
 
@@ -34,11 +35,8 @@ fn flag(flag: bool) -> Reply {
 
 /// Plans `BF.RESERVE key error_rate capacity [EXPANSION factor | NONSCALING]`.
 pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let error_rate = str::from_utf8(&request[2]).ok();
-    let error_rate = error_rate.and_then(|text| text.parse().ok());
-    let error_rate = error_rate.ok_or_else(|| Reply::error("bad error rate"))?;
-    let capacity = u64::try_from(integer(&request[3])?);
-    let capacity = capacity.map_err(|_| Reply::error("bad capacity"))?;
+    let error_rate = parse(&request[2]).ok_or_else(|| Reply::error("bad error rate"))?;
+    let capacity = not_negative(&request[3], "bad capacity")?;
 
     // EXPANSION and NONSCALING both set the expansion, where 0 stands for a filter that does not grow. Several
     // options must agree.

@@ -11,7 +11,7 @@ use common::{
 use raftnoded_base::limits::MAX_WAITED_KEYS;
 
 use super::{
-    Answer, OpenRun, Pattern, Plan, Reply, Request, Results, integer, mismatch, option,
+    Answer, OpenRun, Pattern, Plan, Reply, Request, Results, integer, mismatch, option, parse,
     syntax_error,
 };
 
@@ -114,10 +114,6 @@ pub(super) fn align(names: &[Bytes], found: Found, reply: fn(Option<Element>) ->
         .iter()
         .map(|name| reply(found.next_if(|it| it.name() == name)));
     Reply::Array(replies.collect())
-}
-
-pub(super) fn score(argument: &[u8]) -> Option<Score> {
-    str::from_utf8(argument).ok()?.parse().ok()
 }
 
 /// Parses a number that is at least `least`.
@@ -262,7 +258,7 @@ pub(super) fn end(argument: &[u8], [front, back]: [&str; 2]) -> Plan<End> {
 
 /// Parses the seconds that a command waits. 0 is forever.
 pub(super) fn timeout(argument: &[u8]) -> Plan<Option<Duration>> {
-    let seconds = score(argument).map(f64::from);
+    let seconds = parse::<Score>(argument).map(f64::from);
     let seconds = seconds.ok_or_else(|| Reply::error("timeout is not a float or out of range"))?;
     if seconds < 0.0 {
         return Err(Reply::error("timeout is negative"));
@@ -342,10 +338,7 @@ pub(super) struct ElementScan {
 impl ElementScan {
     /// `without` is the option that omits the values.
     pub(super) fn parse(request: &Request, without: Option<&str>) -> Plan<Self> {
-        let cursor = str::from_utf8(&request[2])
-            .ok()
-            .and_then(|it| it.parse().ok());
-        let cursor = cursor.ok_or_else(|| Reply::error("invalid cursor"))?;
+        let cursor = parse(&request[2]).ok_or_else(|| Reply::error("invalid cursor"))?;
         let (mut pattern, mut count, mut has_values) = (Pattern::all(), 10, true);
         let mut options = request[3..].iter();
         while let Some(argument) = options.next() {

@@ -13,7 +13,7 @@ use super::{
     Answer, OpenRun, Plan, Reply, Request, Results,
     collections::{On, elements, found, number, unsigned},
     help, integer, mismatch, option,
-    streams::{READ_LIMIT, Read, bound, id, id_reply, item, items},
+    streams::{READ_LIMIT, Read, bound, id, id_reply, item, items, parse_ids},
     syntax_error, unsupported,
 };
 
@@ -186,10 +186,7 @@ pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn xack(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let ids = request[3..]
-        .iter()
-        .map(|it| id(it, 0))
-        .collect::<Plan<_>>()?;
+    let ids = parse_ids(&request[3..])?;
     let acknowledge = Mutation::Group(request[2].clone(), GroupChange::Acknowledge(ids));
     run.change(Stream, &request[1], acknowledge, number)
 }

@@ -25,7 +25,7 @@ mod streams;
 mod strings;
 mod table;
 
-use std::sync::LazyLock;
+use std::{str::FromStr, sync::LazyLock};
 
 use bytes::Bytes;
 use common::{protocol::Step, types::Get};
@@ -341,14 +341,21 @@ fn help(command: &'static str, request: &Request, forms: &[&'static str]) -> Pla
     Err(Reply::Array(lines.collect()))
 }
 
+/// Parses an argument as text.
+pub(crate) fn parse<T: FromStr>(argument: &[u8]) -> Option<T> {
+    str::from_utf8(argument).ok()?.parse().ok()
+}
+
 /// Parses a decimal number without leading zeros or a plus sign.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, Reply> {
-    let number = str::from_utf8(argument)
-        .ok()
-        .and_then(|text| text.parse::<i64>().ok());
-    number
+    parse::<i64>(argument)
         .filter(|number| number.to_string().as_bytes() == argument)
         .ok_or_else(|| Reply::error("value is not an integer or out of range"))
+}
+
+/// Parses an [`integer`]. A negative one gets the message `error`.
+fn not_negative(argument: &[u8], error: &str) -> Plan<u64> {
+    u64::try_from(integer(argument)?).map_err(|_| Reply::error(error))
 }
 
 /// Returns an option in lower case.

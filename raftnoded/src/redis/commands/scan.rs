@@ -3,12 +3,12 @@
 //! A cursor is a hash of the last key of its page. The [`Hub`] has the keys of recent cursors, and any other one can be
 //! found again by its hash. If its key is gone, too, the scan starts again. Redis may also return a key twice.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use common::protocol::Bookmark;
 use raftnoded_state::hub::Hub;
 use sha2::{Digest, Sha256};
 
-use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
+use super::{Pattern, Plan, Reply, Request, integer, option, parse, syntax_error};
 
 /// The numbers that are cursors. Some clients store them as floating point numbers, which are exact up to 2^53.
 const CURSORS: std::ops::Range<u64> = 1 << 24..1 << 53;
@@ -28,10 +28,8 @@ pub(crate) struct Scan {
 
 impl Scan {
     pub(crate) fn parse(request: &Request) -> Plan<Self> {
-        let cursor = str::from_utf8(&request[1]).ok();
-        let cursor = cursor.and_then(|cursor| cursor.parse().ok());
         let mut scan = Scan {
-            cursor: cursor.ok_or_else(|| Reply::error("invalid cursor"))?,
+            cursor: parse(&request[1]).ok_or_else(|| Reply::error("invalid cursor"))?,
             pattern: Pattern::all(),
             count: DEFAULT_COUNT,
             kind: None,
@@ -62,9 +60,7 @@ pub(crate) fn cursor_of(namespace: &str, page: &[u8]) -> u64 {
         .chain_update(namespace)
         .chain_update(page)
         .finalize();
-    let number = hash[..8]
-        .iter()
-        .fold(0, |number, byte| number << 8 | u64::from(*byte));
+    let number = (&hash[..]).get_u64();
     CURSORS.start + number % (CURSORS.end - CURSORS.start)
 }
 

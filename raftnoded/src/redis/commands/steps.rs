@@ -43,6 +43,15 @@ pub(crate) trait Limits {
     fn max_request(&self) -> usize;
 
     fn scale(&self) -> Scale;
+
+    /// Checks that a command of this size fits in a request.
+    fn check_size(&self, bytes: usize) -> Result<(), Error> {
+        let (limit, setting) = (self.max_request(), Error::MAX_VALUE_SETTING);
+        match bytes > limit {
+            true => Err(Error::too_large("command", bytes, limit, setting)),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Steps that were checked, with their sizes.
@@ -127,16 +136,7 @@ impl Steps {
             self.sums.push(sum);
         }
         // Reads can be split. Writes cannot, and a request would be copied before it is rejected.
-        let limit = limits.max_request();
-        match written > limit {
-            true => Err(Error::too_large(
-                "command",
-                written,
-                limit,
-                Error::MAX_VALUE_SETTING,
-            )),
-            false => Ok(()),
-        }
+        limits.check_size(written)
     }
 }
 

@@ -13,7 +13,7 @@ use common::{
 use super::{
     Answer, OpenRun, Plan, Reply, Request,
     collections::{Awaited, On, elements, found, millis_to_wait, number},
-    integer, mismatch, option, syntax_error, wrong_number,
+    integer, mismatch, not_negative, option, syntax_error, wrong_number,
 };
 
 /// The most items that a trim with `~` removes, as in Redis.
@@ -34,6 +34,10 @@ pub(super) fn id(argument: &[u8], sequence: u64) -> Plan<StreamId> {
     let text = str::from_utf8(argument).map_err(|_| invalid_id())?;
     let short = || Some(StreamId::new(text.parse().ok()?, sequence));
     StreamId::parse(text).or_else(short).ok_or_else(invalid_id)
+}
+
+pub(super) fn parse_ids(arguments: &[Bytes]) -> Plan<Vec<StreamId>> {
+    arguments.iter().map(|it| id(it, 0)).collect()
 }
 
 pub(super) fn id_reply(id: StreamId) -> Reply {
@@ -80,8 +84,7 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
                 later
             }
             ("limit", [count, later @ ..]) => {
-                let count = u64::try_from(integer(count)?);
-                limit = Some(count.map_err(|_| Reply::error("The LIMIT argument must be >= 0."))?);
+                limit = Some(not_negative(count, "The LIMIT argument must be >= 0.")?);
                 later
             }
             ("maxlen" | "minid", [_, ..]) if keep.is_some() => {
@@ -99,10 +102,8 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
                 keep = Some(match by {
                     "minid" => Retained::From(id(threshold, 0)?),
                     _ => {
-                        let count = u64::try_from(integer(threshold)?);
-                        Retained::Newest(
-                            count.map_err(|_| Reply::error("The MAXLEN argument must be >= 0."))?,
-                        )
+                        let count = not_negative(threshold, "The MAXLEN argument must be >= 0.")?;
+                        Retained::Newest(count)
                     }
                 });
                 later
@@ -182,10 +183,7 @@ pub(super) fn xtrim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn xdel(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let ids = request[2..]
-        .iter()
-        .map(|it| id(it, 0))
-        .collect::<Plan<_>>()?;
+    let ids = parse_ids(&request[2..])?;
     run.change(Stream, &request[1], Mutation::RemoveItems(ids), number)
 }
 
@@ -390,8 +388,7 @@ pub(super) fn xsetid(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     for pair in request[3..].chunks(2) {
         match pair {
             [name, count] if option(name) == "entriesadded" => {
-                let count = u64::try_from(integer(count)?);
-                added = Some(count.map_err(|_| Reply::error("entries_added must be positive"))?);
+                added = Some(not_negative(count, "entries_added must be positive")?);
             }
             [name, removed] if option(name) == "maxdeletedid" => {
                 last_removed = Some(id(removed, 0)?)

@@ -2,17 +2,16 @@
 
 use bytes::Bytes;
 use common::{
-    Error,
     protocol::{AddFloat, ExpiringWrite, Fault, Step, TypedPut},
     types::{
-        Comparison, Condition, Delete, Edit, Increment, Lifetime, Put, Target, Touch, TouchWhen,
-        ValueChange, ValueType,
+        Comparison, Condition, Delete, Edit, Increment, Lifetime, Put, Score, Target, Touch,
+        TouchWhen, ValueChange, ValueType,
     },
 };
 
 use super::{
-    Answer, Limits, OpenRun, Plan, Reply, Request, arguments, get_all, integer, option,
-    syntax_error, wrong_number,
+    Answer, Limits, OpenRun, Plan, Reply, Request, arguments, get_all, integer, not_negative,
+    option, parse, syntax_error, wrong_number,
 };
 use crate::redis::expiry::{Calendar, Expiry, Unit};
 
@@ -278,11 +277,8 @@ pub(crate) fn msetnx(
     limits: &dyn Limits,
 ) -> Plan<(Vec<Comparison>, Vec<Step>)> {
     // Each pair is a comparison and an operation, which count 64 bytes each.
-    let (size, limit) = (request.len() * 64, limits.max_request());
-    if size > limit {
-        let error = Error::too_large("command", size, limit, Error::MAX_VALUE_SETTING);
-        return Err(Reply::from(&error));
-    }
+    let checked = limits.check_size(request.len() * 64);
+    checked.map_err(|error| Reply::from(&error))?;
     let pairs = pairs(namespace, request, "msetnx")?;
     let absent = |TypedPut { put, .. }: &TypedPut| Comparison {
         namespace: put.namespace.clone(),
@@ -326,7 +322,7 @@ pub(super) fn decrby(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 /// INCRBYFLOAT, or HINCRBYFLOAT with a field.
 pub(super) fn add_float(mut request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let by = request.pop().unwrap_or_default();
-    let number = super::collections::score(&by).ok_or(Fault::NotAFloat)?;
+    let number = parse::<Score>(&by).ok_or(Fault::NotAFloat)?;
     let field = request.get(2).cloned();
     let is_hash = field.is_some();
     if is_hash && f64::from(number).is_infinite() {
@@ -369,8 +365,7 @@ pub(super) fn append(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn setrange(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let offset = u64::try_from(integer(&request[2])?);
-    let offset = offset.map_err(|_| Reply::error("offset is out of range"))?;
+    let offset = not_negative(&request[2], "offset is out of range")?;
     let bytes = request[3].clone();
     let change = ValueChange::Overwrite { offset, bytes };
     edit(&request[1], change, run)
