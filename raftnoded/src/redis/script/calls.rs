@@ -5,9 +5,9 @@ use common::{
     protocol::{Step, TypedPage},
     types::List,
 };
-use raftnoded_state::state_machine::{Halt, Stage};
+use raftnoded_state::state_machine::Stage;
 
-use super::{Scripts, Supervisor, limits::Exceeded};
+use super::{Scripts, Supervisor, limits::Exceeded, sandbox::Failure};
 use crate::redis::{
     commands::{
         self, Draft, Pattern, Results, Scan, Scripted, Steps, option, type_of, wrong_number,
@@ -21,24 +21,6 @@ const MAX_LISTED_BYTES: usize = 16 << 20;
 
 /// The size that a shorter key counts.
 const KEY_BYTES: usize = 64;
-
-/// Why a command has no regular reply.
-pub(super) enum Stop {
-    Error(Reply),
-    Exceeded(Exceeded),
-}
-
-impl From<Reply> for Stop {
-    fn from(reply: Reply) -> Self {
-        Self::Error(reply)
-    }
-}
-
-impl From<Halt> for Stop {
-    fn from(halt: Halt) -> Self {
-        Self::Exceeded(halt.into())
-    }
-}
 
 /// The connection of a script.
 pub(super) struct Host<'a, 'b, 'c> {
@@ -59,13 +41,13 @@ impl Host<'_, '_, '_> {
             Err(error) => Err(error.into()),
         };
         match result {
-            Ok(reply) | Err(Stop::Error(reply)) if reply.is_limit() => Err(Exceeded::Command),
-            Ok(reply) | Err(Stop::Error(reply)) => Ok(reply),
-            Err(Stop::Exceeded(limit)) => Err(limit),
+            Ok(reply) | Err(Failure::Error(reply)) if reply.is_limit() => Err(Exceeded::Command),
+            Ok(reply) | Err(Failure::Error(reply)) => Ok(reply),
+            Err(Failure::Exceeded(limit)) => Err(limit),
         }
     }
 
-    fn run(&mut self, draft: Draft) -> Result<Reply, Stop> {
+    fn run(&mut self, draft: Draft) -> Result<Reply, Failure> {
         let mut steps = Steps::default();
         let call = draft.add_to(&mut steps, &self.namespace, self.supervisor.limits());
         self.stage.require(steps.check())?;
@@ -73,7 +55,10 @@ impl Host<'_, '_, '_> {
     }
 
     /// Takes steps that no command has planned.
-    pub(super) fn take(&mut self, given: impl IntoIterator<Item = Step>) -> Result<Results, Stop> {
+    pub(super) fn take(
+        &mut self,
+        given: impl IntoIterator<Item = Step>,
+    ) -> Result<Results, Failure> {
         let mut steps = Steps::default();
         let added = steps.add(&self.namespace, self.supervisor.limits(), |steps| {
             steps.extend(given);
@@ -84,7 +69,7 @@ impl Host<'_, '_, '_> {
         self.take_measured(steps)
     }
 
-    fn take_measured(&mut self, steps: Steps) -> Result<Results, Stop> {
+    fn take_measured(&mut self, steps: Steps) -> Result<Results, Failure> {
         let steps = steps.into_vec();
         for step in &steps {
             if self.only_reads && !step.only_reads() {
@@ -109,7 +94,7 @@ impl Host<'_, '_, '_> {
     }
 
     /// Returns a page of the selected database, unless that is missing.
-    pub(super) fn list(&mut self, list: List) -> Result<Option<TypedPage>, Stop> {
+    pub(super) fn list(&mut self, list: List) -> Result<Option<TypedPage>, Failure> {
         let list = List {
             namespace: self.namespace.clone(),
             ..list
@@ -120,7 +105,7 @@ impl Host<'_, '_, '_> {
     }
 
     /// Runs a command that has no steps.
-    fn run_other(&mut self, mut request: Request) -> Result<Reply, Stop> {
+    fn run_other(&mut self, mut request: Request) -> Result<Reply, Failure> {
         Ok(match (&*option(&request[0]), request.len()) {
             ("ping", 1) => Reply::Text("PONG"),
             ("ping" | "echo", 2) => Reply::maybe(request.pop()),
@@ -164,8 +149,8 @@ impl Host<'_, '_, '_> {
                 let keys = request[1..].iter().step_by(2).cloned();
                 let exists = ["exists".into()].into_iter().chain(keys).collect();
                 request[0] = "mset".into();
-                match self.call(exists).map_err(Stop::Exceeded)? {
-                    Reply::Integer(0) => match self.call(request).map_err(Stop::Exceeded)? {
+                match self.call(exists).map_err(Failure::Exceeded)? {
+                    Reply::Integer(0) => match self.call(request).map_err(Failure::Exceeded)? {
                         Reply::OK => Reply::Integer(1),
                         error => error,
                     },
@@ -184,7 +169,7 @@ impl Host<'_, '_, '_> {
         })
     }
 
-    fn all_keys(&mut self, pattern: Pattern) -> Result<Vec<Reply>, Stop> {
+    fn all_keys(&mut self, pattern: Pattern) -> Result<Vec<Reply>, Failure> {
         let mut scan = Scan {
             cursor: 0,
             pattern,
@@ -196,7 +181,7 @@ impl Host<'_, '_, '_> {
             let (bytes, next) = self.add_keys(&mut scan, page, &mut keys)?;
             visited += bytes;
             if visited > MAX_LISTED_BYTES {
-                return Err(Stop::Exceeded(Exceeded::Keys));
+                return Err(Failure::Exceeded(Exceeded::Keys));
             }
             page = next;
             if page.is_none() {
@@ -211,7 +196,7 @@ impl Host<'_, '_, '_> {
         scan: &mut Scan,
         page: Option<Bytes>,
         keys: &mut Vec<Reply>,
-    ) -> Result<(usize, Option<Bytes>), Stop> {
+    ) -> Result<(usize, Option<Bytes>), Failure> {
         let list = List {
             prefix: scan.pattern.prefix(),
             limit: scan.count,

@@ -46,7 +46,6 @@ use super::{
     reply::{Reply, Version},
 };
 use calls::Host;
-use limits::Exceeded;
 use sandbox::{Failure, Invocation, Sandbox};
 
 /// The number of users whose interpreter is kept.
@@ -183,7 +182,7 @@ fn load(
 ) -> Result<ScriptId, Failure> {
     let id = script_id(text);
     sandbox.compile(id, text)?;
-    if stage.text(id).map_err(Exceeded::from)?.is_none() {
+    if stage.text(id)?.is_none() {
         stage.change_texts(TextChange::Store(text.clone()));
     }
     Ok(id)
@@ -201,10 +200,7 @@ fn manage(
         ("exists", ids @ [_, ..]) => {
             let mut found = Vec::new();
             for id in ids {
-                let text = parse_id(id)
-                    .map(|id| stage.text(id))
-                    .transpose()
-                    .map_err(Exceeded::from)?;
+                let text = parse_id(id).map(|id| stage.text(id)).transpose()?;
                 found.push(Reply::Integer(text.flatten().is_some().into()));
             }
             Reply::Array(found)
@@ -290,13 +286,7 @@ impl Request {
             let missing =
                 || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
             let id = parse_id(first).ok_or_else(missing)?;
-            sandbox.compile(
-                id,
-                &stage
-                    .text(id)
-                    .map_err(Exceeded::from)?
-                    .ok_or_else(missing)?,
-            )?;
+            sandbox.compile(id, &stage.text(id)?.ok_or_else(missing)?)?;
             id
         } else {
             load(sandbox, first, stage)?

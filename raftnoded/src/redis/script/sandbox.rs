@@ -7,7 +7,7 @@ use std::{collections::HashMap, time::Instant};
 use bytes::Bytes;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
 use raftnoded_base::limits::{MAX_COMPILE_TIME, MAX_JUMPS, ScriptLimits};
-use raftnoded_state::state_machine::ScriptId;
+use raftnoded_state::state_machine::{Halt, ScriptId};
 
 use super::{
     hex, library,
@@ -37,10 +37,10 @@ const MAX_COMPILED: usize = 500;
 /// The most memory that an idle interpreter keeps.
 const IDLE_MEMORY: usize = 8 << 20;
 
-/// Why a script has no regular reply.
+/// Why a script or one of its commands has no regular reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// Its writes stay.
+    /// The writes of the script stay.
     Error(Reply),
     Exceeded(Exceeded),
 }
@@ -54,6 +54,12 @@ impl From<Reply> for Failure {
 impl From<Exceeded> for Failure {
     fn from(limit: Exceeded) -> Self {
         Self::Exceeded(limit)
+    }
+}
+
+impl From<Halt> for Failure {
+    fn from(halt: Halt) -> Self {
+        Self::Exceeded(halt.into())
     }
 }
 

@@ -9,14 +9,14 @@ use common::{
     types::{CollectionKind, Element, Get, Lifetime, Put},
 };
 
-use super::{Host, Reply, Stop};
+use super::{Failure, Host, Reply};
 use crate::redis::{
     commands::{On, elements, found, option, read_typed, syntax_error, typed},
     request::Request,
 };
 
 impl Host<'_, '_, '_> {
-    pub(in crate::redis::script) fn copy(&mut self, request: &Request) -> Result<Reply, Stop> {
+    pub(in crate::redis::script) fn copy(&mut self, request: &Request) -> Result<Reply, Failure> {
         let (mut options, mut namespace, mut replaces) =
             (request[3..].iter(), self.namespace.clone(), false);
         while let Some(argument) = options.next() {
@@ -42,7 +42,7 @@ impl Host<'_, '_, '_> {
         from: &Bytes,
         to: &Bytes,
         replaces: bool,
-    ) -> Result<bool, Stop> {
+    ) -> Result<bool, Failure> {
         // Read the source key with its type and its date of expiry. The date stays in `results` until the copy exists.
         let date = Step::GetDate(Get::new(source, from.clone()));
         let mut results = self.take(read_typed(source, from).into_iter().chain([date]))?;
@@ -92,13 +92,13 @@ impl Host<'_, '_, '_> {
         Ok(true)
     }
 
-    fn look_up(&mut self, on: On<'_>, lookup: Lookup) -> Result<Answer, Stop> {
+    fn look_up(&mut self, on: On<'_>, lookup: Lookup) -> Result<Answer, Failure> {
         Ok(found(&mut self.take([on.lookup(lookup)])?)?)
     }
 
     /// Returns the steps that copy a collection to a key in the selected database. `from` has the kind, the namespace
     /// and the key of the source.
-    fn steps_to_copy(&mut self, from: On<'_>, to: &Bytes) -> Result<Vec<Step>, Stop> {
+    fn steps_to_copy(&mut self, from: On<'_>, to: &Bytes) -> Result<Vec<Step>, Failure> {
         let load = |elements, is_first| Mutation::Load {
             elements,
             is_first,

@@ -9,10 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 
-use super::{
-    calls::{Host, Stop},
-    limits::Exceeded,
-};
+use super::{calls::Host, limits::Exceeded, sandbox::Failure};
 use crate::redis::reply::Reply;
 
 /// The memory of a value in a result, without its bytes.
@@ -26,12 +23,12 @@ struct Allowance {
 
 impl Allowance {
     /// Counts a value of this size.
-    fn spend(&mut self, size: usize) -> Result<(), Stop> {
+    fn spend(&mut self, size: usize) -> Result<(), Failure> {
         let bytes = self
             .bytes
             .checked_sub(VALUE_BYTES + size)
             .filter(|_| Instant::now() < self.deadline);
-        self.bytes = bytes.ok_or(Stop::Exceeded(Exceeded::Command))?;
+        self.bytes = bytes.ok_or(Failure::Exceeded(Exceeded::Command))?;
         Ok(())
     }
 }
@@ -46,11 +43,11 @@ impl Host<'_, '_, '_> {
     }
 
     /// Runs a command. Its error ends the procedure.
-    fn command(&mut self, name: &'static str, arguments: &[&Bytes]) -> Result<Reply, Stop> {
+    fn command(&mut self, name: &'static str, arguments: &[&Bytes]) -> Result<Reply, Failure> {
         let request = [name.into()]
             .into_iter()
             .chain(arguments.iter().copied().cloned());
-        match self.call(request.collect()).map_err(Stop::Exceeded)? {
+        match self.call(request.collect()).map_err(Failure::Exceeded)? {
             error @ Reply::Error(_) => Err(error.into()),
             reply => Ok(reply),
         }
@@ -62,7 +59,7 @@ impl Host<'_, '_, '_> {
         name: &'static str,
         arguments: &[&Bytes],
         left: &mut Allowance,
-    ) -> Result<Option<Bytes>, Stop> {
+    ) -> Result<Option<Bytes>, Failure> {
         let reply = self.command(name, arguments);
         let value = if let Ok(Reply::Bytes(value)) = &reply {
             value.len()

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::types::List;
 use rand::seq::IndexedRandom;
 
-use super::{Host, Stop};
+use super::{Failure, Host};
 
 /// It chooses evenly among this many keys.
 const FEW_KEYS: u32 = 16;
@@ -16,7 +16,7 @@ impl Host<'_, '_, '_> {
         prefix: &Bytes,
         start: Option<Bytes>,
         limit: u32,
-    ) -> Result<Vec<Bytes>, Stop> {
+    ) -> Result<Vec<Bytes>, Failure> {
         let list = List {
             prefix: prefix.clone(),
             reverse: start.is_none(),
@@ -29,7 +29,7 @@ impl Host<'_, '_, '_> {
         Ok(entries.map(|entry| entry.key).collect())
     }
 
-    pub(in crate::redis::script) fn random_key(&mut self) -> Result<Option<Bytes>, Stop> {
+    pub(in crate::redis::script) fn random_key(&mut self) -> Result<Option<Bytes>, Failure> {
         let mut prefix = Bytes::new();
         loop {
             let keys = self.some_keys(&prefix, Some(prefix.clone()), FEW_KEYS + 1)?;

@@ -6,9 +6,9 @@ use common::{
     types::{CollectionKind, MAX_KEY_BYTES, Score},
 };
 
-use super::{Allowance, Host, Reply, Stop, bytes_of};
+use super::{Allowance, Failure, Host, Reply, bytes_of};
 use crate::redis::{
-    commands::{On, integer, option, syntax_error},
+    commands::{On, integer, option, parse, syntax_error},
     reply::WRONG_TYPE,
     request::Request,
 };
@@ -61,10 +61,7 @@ enum Weight {
 /// Parses a weight. A missing or empty one is 0.
 fn number(text: Option<Bytes>) -> Result<Weight, Reply> {
     let text = text.filter(|it| !it.is_empty()).unwrap_or("0".into());
-    let parsed = str::from_utf8(&text)
-        .ok()
-        .and_then(|it| it.trim_ascii_start().parse().ok());
-    parsed
+    parse(text.trim_ascii_start())
         .map(Weight::Number)
         .ok_or_else(|| Reply::error("One or more scores can't be converted into double"))
 }
@@ -74,7 +71,7 @@ impl Host<'_, '_, '_> {
         &mut self,
         request: &Request,
         may_store: bool,
-    ) -> Result<Reply, Stop> {
+    ) -> Result<Reply, Failure> {
         let (key, mut options) = (&request[1], Options::parse(&request[2..], may_store)?);
         let (first, last) = (&"0".into(), &"-1".into());
 
@@ -139,7 +136,7 @@ impl Host<'_, '_, '_> {
         all: Vec<Bytes>,
         options: &Options,
         left: &mut Allowance,
-    ) -> Result<Vec<Bytes>, Stop> {
+    ) -> Result<Vec<Bytes>, Failure> {
         let mut weighted = Vec::with_capacity(all.len());
         for element in all {
             let text = match &options.by {
@@ -165,7 +162,7 @@ impl Host<'_, '_, '_> {
         pattern: &Bytes,
         element: &Bytes,
         left: &mut Allowance,
-    ) -> Result<Option<Bytes>, Stop> {
+    ) -> Result<Option<Bytes>, Failure> {
         let Some(star) = pattern.iter().position(|it| *it == b'*') else {
             let found = (pattern == "#").then(|| element.clone());
             left.spend(pattern.len() + element.len())?;
@@ -188,7 +185,7 @@ impl Host<'_, '_, '_> {
             None => self.value("get", &[&key.into()], left),
         };
         match found {
-            Err(Stop::Error(error)) if error.is_wrong_type() => Ok(None),
+            Err(Failure::Error(error)) if error.is_wrong_type() => Ok(None),
             found => found,
         }
     }
