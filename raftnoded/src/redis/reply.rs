@@ -215,7 +215,7 @@ fn nested(pairs: Vec<(Reply, Reply)>) -> Vec<Reply> {
         .collect()
 }
 
-fn line(out: &mut BytesMut, kind: u8, text: &str) {
+pub(crate) fn line(out: &mut BytesMut, kind: u8, text: &str) {
     out.put_u8(kind);
     out.put_slice(text.as_bytes());
     out.put_slice(b"\r\n");

@@ -1,12 +1,12 @@
 //! Converts between replies and Lua values, by the rules of Redis.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use common::types::Score;
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::limits::{self, Exceeded};
 use crate::redis::{
-    reply::{Reply, Version, head},
+    reply::{Reply, Version, head, line},
     request::Request,
 };
 
@@ -173,10 +173,7 @@ impl Encoder<'_> {
     }
 
     fn line(&mut self, kind: u8, text: &str) {
-        self.out.put_u8(kind);
-        self.out
-            .put_slice(text.replace(['\r', '\n'], " ").as_bytes());
-        self.out.put_slice(b"\r\n");
+        line(&mut self.out, kind, &text.replace(['\r', '\n'], " "));
     }
 
     /// Counts the items of a table. The table may contain itself, so that is work.

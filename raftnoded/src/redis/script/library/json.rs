@@ -5,7 +5,7 @@ use std::io::Write;
 use mlua::{Lua, LuaString, Table, Value};
 
 use super::{error, limits, null, shape};
-use crate::redis::script::values::number;
+use crate::redis::{commands::parse, script::values::number};
 
 /// The deepest nesting, as in Redis.
 const MAX_DEPTH: usize = 1000;
@@ -305,10 +305,7 @@ impl Decoder<'_> {
                     .iter()
                     .take_while(|it| it.is_ascii_alphanumeric() || b"+-.".contains(it))
                     .count();
-                let number = str::from_utf8(&rest[..length])
-                    .ok()
-                    .and_then(|it| it.parse().ok());
-                let number = number.ok_or_else(|| self.unexpected("value"))?;
+                let number = parse(&rest[..length]).ok_or_else(|| self.unexpected("value"))?;
                 self.at += length;
                 Ok(Value::Number(number))
             }
