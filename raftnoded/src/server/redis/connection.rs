@@ -111,27 +111,18 @@ impl<'a> Connection<'a> {
             let context = &mut self.context;
             if let Some(Malformed(reason)) = parsed.malformed {
                 let error = Reply::error(format!("Protocol error: {reason}"));
-                return context
-                    .link
-                    .reply(error, context.session.settings.version)
-                    .await;
+                return context.reply(error).await;
             }
 
             // Send the replies and messages, and count the memory that the connection keeps between commands.
             pubsub::deliver(context).await?;
             context.link.send().await?;
             context.link.usage.hold(Use::Commands, parser.memory());
-            context
-                .link
-                .usage
-                .hold(Use::Session, context.session.memory());
+            context.hold_session();
 
             if self.login.is_needed() && context.link.input.len() > MAX_HANDSHAKE_BYTES {
                 let error = Reply::Error("NOAUTH send AUTH before a large command".to_owned());
-                return context
-                    .link
-                    .reply(error, context.session.settings.version)
-                    .await;
+                return context.reply(error).await;
             }
             if context.session.closing || stopping.is_cancelled() {
                 return Ok(());

@@ -13,6 +13,7 @@
 
 use std::{io, pin::pin, sync::Arc};
 
+use common::protocol::StepResult;
 use raftnoded_base::process::patience::Patience;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -25,10 +26,11 @@ use super::{
     session::Session,
 };
 use crate::{
+    redis::{commands::results_size, reply::Reply},
     server::Gateway,
     service::{
         Identity, Service, TakenJobs, Unfit,
-        budget::{Purpose, Reserved},
+        budget::{Purpose, Reserved, Use},
     },
 };
 
@@ -178,6 +180,21 @@ impl<'a> Context<'a> {
     ) -> io::Result<T> {
         let done = self.link.usage.account().offload(work).await;
         done.map_err(io::Error::other)
+    }
+
+    /// Writes a reply in the current protocol of the session.
+    pub(super) async fn reply(&mut self, reply: Reply) -> io::Result<()> {
+        self.link.reply(reply, self.session.settings.version).await
+    }
+
+    /// Counts the memory that the session keeps between commands.
+    pub(super) fn hold_session(&mut self) {
+        self.link.usage.hold(Use::Session, self.session.memory());
+    }
+
+    /// Counts the memory of the results that wait for their replies.
+    pub(super) fn hold_results<'r>(&mut self, results: impl IntoIterator<Item = &'r StepResult>) {
+        self.link.usage.hold(Use::Results, results_size(results));
     }
 
     /// Waits until there is memory for a reply of up to `bytes` from outside the pipeline. The caller reports

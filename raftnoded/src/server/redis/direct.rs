@@ -11,10 +11,7 @@ use common::{
 use raftnoded_state::state_machine::cost::estimate::largest_reply;
 
 use super::{context::Context, outcome::Outcome};
-use crate::{
-    redis::{commands::results_size, reply::Reply},
-    service::{budget::Use, returned_values},
-};
+use crate::{redis::reply::Reply, service::returned_values};
 
 /// Reserves memory for the results of a run, and sends it. Returns `None` if a comparison does not hold.
 pub(super) async fn run_all_or_none(
@@ -61,8 +58,7 @@ pub(super) fn results_of(
         return Err(Reply::error("the scripts of the transaction are too slow or too large, so it changed nothing; split it").into());
     }
 
-    let bytes = results_size(results.iter().flatten());
-    context.link.usage.hold(Use::Results, bytes);
+    context.hold_results(results.iter().flatten());
     Ok(results)
 }
 

@@ -21,7 +21,7 @@ use raftnoded_state::state_machine::KnownElements;
 use super::{context::Context, direct, limits::TIMEOUT, outcome::Outcome, watch, watched::Watched};
 use crate::{
     redis::{commands::results_size, reply::Reply},
-    service::{Call, budget::Use},
+    service::Call,
 };
 
 const WRONG_PATCH: &str = "the transaction has run, but its reply belongs to another request";
@@ -99,10 +99,7 @@ pub(super) async fn read_large(
         .attend(service.read_large_steps(&call, steps))
         .await??;
     context.link.usage.resume();
-    context
-        .link
-        .usage
-        .hold(Use::Results, results_size(&results));
+    context.hold_results(&results);
     Ok(results)
 }
 
@@ -176,10 +173,7 @@ pub(super) async fn run_with_large_reads(
         false => taken.next(),
     });
     let results = Vec::from_iter(results);
-    context
-        .link
-        .usage
-        .hold(Use::Results, results_size(&results));
+    context.hold_results(&results);
     Ok(Some(results))
 }
 
@@ -200,8 +194,7 @@ async fn run_with_rereads(
         }
     }
 
-    let earlier_bytes = results_size(earlier.iter().map(|(_, result)| result));
-    context.link.usage.hold(Use::Results, earlier_bytes);
+    context.hold_results(earlier.iter().map(|(_, result)| result));
     let Some(mut results) = direct::submit(context, run).await? else {
         return Ok(None);
     };
@@ -214,9 +207,6 @@ async fn run_with_rereads(
             *answer = Answer::Elements(elements.ok_or_else(|| Reply::error(WRONG_PATCH))?);
         }
     }
-    context
-        .link
-        .usage
-        .hold(Use::Results, results_size(&results));
+    context.hold_results(&results);
     Ok(Some(results))
 }

@@ -23,10 +23,7 @@ use super::{
     sources::{self, Source},
     subscriptions::size_of_topic,
 };
-use crate::{
-    redis::{commands::Pattern, reply::Reply},
-    service::budget::Use,
-};
+use crate::redis::{commands::Pattern, reply::Reply};
 
 /// Runs SUBSCRIBE, or its form for patterns or shards.
 pub(super) async fn subscribe(
@@ -99,10 +96,7 @@ pub(super) async fn subscribe(
         replies.push(own.confirm(kind, "subscribe", Some(name)));
         context.link.usage.pace().await;
     }
-    context
-        .link
-        .usage
-        .hold(Use::Session, context.session.memory());
+    context.hold_session();
     Ok(Reply::Several(replies))
 }
 

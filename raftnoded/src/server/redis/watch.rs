@@ -24,7 +24,7 @@ use super::{
 };
 use crate::{
     redis::{commands::Steps, reply::Reply},
-    service::{Service, budget::Use},
+    service::Service,
 };
 
 /// The number of keys to look up at once. They fit in a request of the pipeline.
@@ -64,10 +64,7 @@ pub(super) async fn watch(context: &mut Context<'_>, mut keys: Vec<Bytes>) -> Ou
         watched.insert(&namespace, key, revision, guard);
     }
 
-    context
-        .link
-        .usage
-        .hold(Use::Session, context.session.memory());
+    context.hold_session();
     Ok(Reply::OK)
 }
 
