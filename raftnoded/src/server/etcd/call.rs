@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::{
     connection::{Charge, Connection},
     encoding::{Encoding, Message},
-    messages::Header,
+    messages::{Done, Header},
     requests::{self, Requests},
     routes::Route,
     status::{self, Status},
@@ -280,8 +280,13 @@ impl Call {
 
     /// Returns the response with a small message.
     pub(super) fn reply(&self, message: &impl Message) -> Response {
-        self.encoding
-            .respond(self.encoding.encode(message, false), Reserved::default())
+        self.encoding.reply(message)
+    }
+
+    /// Returns the response that has only a header.
+    pub(super) fn done(&self, revision: Revision) -> Response {
+        let header = self.header(revision);
+        self.reply(&Done { header })
     }
 }
 

@@ -18,7 +18,7 @@ use super::{
     requests,
     status::{self, Code, Status},
 };
-use crate::service::{budget::Reserved, etcd::MemberState};
+use crate::service::etcd::MemberState;
 
 /// The release of etcd whose API this is. kubeadm refuses much older ones.
 const VERSION: &str = "3.5.30";
@@ -109,8 +109,7 @@ pub(super) async fn alarm(call: Call, body: Incoming) -> Result<Response, Status
 /// Both stores free their space on their own.
 pub(super) async fn defragment(call: Call, body: Incoming) -> Result<Response, Status> {
     let (Empty {}, _) = call.receive_plain(body).await?;
-    let header = call.latest_header();
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(call.service().etcd_revision()))
 }
 
 /// A call that needs no login.
@@ -127,11 +126,6 @@ impl Anonymous<'_> {
         self.encoding.decode(bytes, MAX_LOGIN_BYTES)
     }
 
-    fn reply(&self, message: &impl Message) -> Response {
-        let encoded = self.encoding.encode(message, false);
-        self.encoding.respond(encoded, Reserved::default())
-    }
-
     /// Takes a token as the password, and returns it. The name of the user does not matter.
     pub(super) async fn authenticate(&self, body: Incoming) -> Result<Response, Status> {
         let AuthenticateRequest { password } = self.receive(body).await?;
@@ -144,7 +138,7 @@ impl Anonymous<'_> {
             sender => self.connection.peer.visit.set_sender(Some(sender?)),
         }
         self.connection.peer.pending_login.lock().take();
-        Ok(self.reply(&AuthenticateResponse {
+        Ok(self.encoding.reply(&AuthenticateResponse {
             header: Some(service.etcd_header(service.etcd_revision()).into()),
             token: password.trim().to_owned(),
         }))
@@ -152,7 +146,7 @@ impl Anonymous<'_> {
 
     pub(super) async fn auth_status(&self, body: Incoming) -> Result<Response, Status> {
         let Empty {} = self.receive(body).await?;
-        Ok(self.reply(&AuthStatusResponse {
+        Ok(self.encoding.reply(&AuthStatusResponse {
             header: Some(Header::default()),
             enabled: self.connection.service().keys().is_some(),
         }))
@@ -162,7 +156,7 @@ impl Anonymous<'_> {
         let Empty {} = self.receive(body).await?;
         let ready = self.connection.service().check_ready(false);
         let status = ready.map_or(NOT_SERVING, |()| SERVING);
-        Ok(self.reply(&HealthCheckResponse { status }))
+        Ok(self.encoding.reply(&HealthCheckResponse { status }))
     }
 
     /// Answers `/version`.

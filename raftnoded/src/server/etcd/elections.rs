@@ -338,8 +338,7 @@ pub(super) async fn unlock(call: Call, body: Incoming) -> Result<Response, Statu
     if key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
-    let header = call.header(release(&call, key).await?);
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(release(&call, key).await?))
 }
 
 pub(super) async fn campaign(call: Call, body: Incoming) -> Result<Response, Status> {
@@ -361,8 +360,7 @@ pub(super) async fn proclaim(call: Call, body: Incoming) -> Result<Response, Sta
     let (revision, _) = ran
         .filter(|(_, has_run)| *has_run)
         .ok_or(status::NOT_ELECTED)?;
-    let header = call.header(revision);
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(revision))
 }
 
 pub(super) async fn resign(call: Call, body: Incoming) -> Result<Response, Status> {
@@ -370,8 +368,7 @@ pub(super) async fn resign(call: Call, body: Incoming) -> Result<Response, Statu
     let own = leader.ok_or(status::NO_LEADER_KEY)?;
     let is_own = (own.key.clone(), Field::CreateRevision, own.rev);
     let (revision, _) = run_if(&call, is_own, delete(own.key)).await?;
-    let header = call.header(revision);
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(revision))
 }
 
 /// Returns the winner at a revision, or now for 0. Also returns that revision, and the memory to send the winner.

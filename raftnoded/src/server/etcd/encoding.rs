@@ -152,6 +152,11 @@ impl Encoding {
         }
     }
 
+    /// Returns the response with a small message.
+    pub(super) fn reply(self, message: &impl Message) -> Response {
+        self.respond(self.encode(message, false), Reserved::default())
+    }
+
     /// Returns the response that sends encoded messages until the first error.
     pub(super) fn stream(
         self,

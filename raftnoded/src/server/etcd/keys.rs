@@ -47,8 +47,7 @@ pub(super) async fn txn(call: Call, body: Incoming) -> Result<Response, Status> 
 pub(super) async fn compact(call: Call, body: Incoming) -> Result<Response, Status> {
     let (CompactionRequest { revision }, _) = call.receive_plain(body).await?;
     let (reply, _) = call.write(Action::Compact(revision)).await?;
-    let header = call.header(reply.revision);
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(reply.revision))
 }
 
 async fn run<M: Message, R: Message>(

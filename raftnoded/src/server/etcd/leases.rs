@@ -80,8 +80,7 @@ pub(super) async fn revoke(call: Call, body: Incoming) -> Result<Response, Statu
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let header = call.header(reply.revision);
-    Ok(call.reply(&Done { header }))
+    Ok(call.done(reply.revision))
 }
 
 /// A stream of keep-alives.

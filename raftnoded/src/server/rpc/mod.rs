@@ -184,10 +184,7 @@ async fn receive_greeting(
         greeting = tokio::time::timeout(HELLO_TIMEOUT, connection.next()) => greeting,
     };
 
-    match greeting {
-        Ok(hello) => hello.transpose(),
-        Err(_) => Err(io::ErrorKind::TimedOut.into()),
-    }
+    greeting?.transpose()
 }
 
 /// Finds out who sent a greeting. Returns the reply if the client is rejected.

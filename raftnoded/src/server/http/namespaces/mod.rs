@@ -11,7 +11,7 @@ use axum::{
 };
 use common::{
     json,
-    protocol::{CacheInfo, Configure, Description, EvictionPolicy, Losses, Recipient},
+    protocol::{CacheInfo, Description, EvictionPolicy, Losses, Recipient},
     types::{DeleteNamespace, HistoryInfo, ListNamespaces, NamespaceInfo},
 };
 use serde::{Deserialize, Serialize};
@@ -22,7 +22,7 @@ use super::{
     error::Problem,
     keys::Deleted,
     openapi::IdempotencyKey,
-    request::{CommonOptions, Namespace, NoBody, NoOptions, Read, ReadOptions, Steps, Write},
+    request::{CommonOptions, Namespace, NoBody, NoOptions, Read, ReadOptions, Write},
 };
 use crate::service::budget::size::JSON_GROWTH;
 use settings::Settings;
@@ -211,15 +211,10 @@ pub(super) async fn describe(
 )]
 pub(super) async fn create(
     Namespace(name): Namespace,
-    Write { options, steps }: Write<Settings>,
+    write: Write<Settings>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    configure(
-        &steps,
-        &options.command(name, Recipient::New),
-        options.dry_run,
-    )
-    .await
+    configure(name, Recipient::New, write).await
 }
 
 /// Change the settings of a namespace
@@ -234,23 +229,19 @@ pub(super) async fn create(
 )]
 pub(super) async fn change(
     Namespace(name): Namespace,
-    Write { options, steps }: Write<Settings>,
+    write: Write<Settings>,
     _: NoBody,
 ) -> Result<Response, Problem> {
-    configure(
-        &steps,
-        &options.command(name, Recipient::Existing),
-        options.dry_run,
-    )
-    .await
+    configure(name, Recipient::Existing, write).await
 }
 
 async fn configure(
-    steps: &Steps,
-    change: &Configure,
-    is_dry_run: bool,
+    name: String,
+    recipient: Recipient,
+    Write { options, steps }: Write<Settings>,
 ) -> Result<Response, Problem> {
-    if is_dry_run {
+    let change = &options.command(name, recipient);
+    if options.dry_run {
         let preview = steps.client.preview_settings(change).await?;
         return Ok(in_full(&preview.after, Some(preview.losses)));
     }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use percent_encoding::percent_decode;
+use percent_encoding::percent_decode_str;
 use serde::{
     Deserializer,
     de::{
@@ -42,11 +42,7 @@ where
 
 /// In a query, unlike in a path, a plus sign is a space.
 fn decode(encoded: &str) -> Vec<u8> {
-    let spaced: Vec<u8> = encoded
-        .bytes()
-        .map(|byte| if byte == b'+' { b' ' } else { byte })
-        .collect();
-    percent_decode(&spaced).collect()
+    percent_decode_str(&encoded.replace('+', " ")).collect()
 }
 
 fn deserialize<T: DeserializeOwned>(options: Vec<(String, Value)>) -> Result<T, Problem> {
