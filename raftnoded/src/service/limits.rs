@@ -77,6 +77,15 @@ pub(super) fn check_fixed(what: &str, bytes: usize, limit: usize) -> Result<(), 
     Ok(())
 }
 
+/// Checks the number of `parts` in a `whole`, such as the keys in a page. `parts` may end with advice.
+pub(super) fn check_count(whole: &str, count: usize, max: usize, parts: &str) -> Result<(), Error> {
+    if count > max {
+        let message = format!("{whole} has at most {max} {parts}");
+        return Err(Error::over_limit(message));
+    }
+    Ok(())
+}
+
 /// Returns the size that the fields of a hash or an item count against the limit of a value.
 pub(super) fn fields_size<'a>(fields: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>) -> usize {
     let sizes = fields
@@ -151,10 +160,7 @@ pub(super) fn check_range<'k>(namespace: &str, keys: impl Into<KeyRange<'k>>) ->
 }
 
 fn check_length(key: &[u8]) -> Result<(), Error> {
-    if key.len() > MAX_KEY_BYTES {
-        return Err(Error::too_large("key", key.len(), MAX_KEY_BYTES, "fixed"));
-    }
-    Ok(())
+    check_fixed("key", key.len(), MAX_KEY_BYTES)
 }
 
 pub(super) fn check_lifetime(lifetime: Lifetime) -> Result<(), Error> {

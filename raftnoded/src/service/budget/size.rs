@@ -10,6 +10,7 @@ use raftnoded_base::limits::{MAX_PARTS, Scale};
 use serde::Serialize;
 
 use super::ALLOWANCE;
+use crate::service::limits::check_count;
 
 /// How much larger a value can be in JSON: a control character becomes `\u0000`.
 pub const JSON_GROWTH: usize = 6;
@@ -38,11 +39,8 @@ pub(crate) fn of_request(
     scale: Scale,
 ) -> Result<usize, Error> {
     let limit = MAX_PARTS * scale.get() as usize;
-    if parts > limit {
-        return Err(Error::over_limit(format!(
-            "a request has at most {limit} operations, keys, fields and items; send several"
-        )));
-    }
+    let kinds = "operations, keys, fields and items; send several";
+    check_count("a request", parts, limit, kinds)?;
     Ok(encoded(request) + parts * PART_BYTES)
 }
 

@@ -15,7 +15,7 @@ use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload,
     QueryRules, Shape,
 };
-use crate::service::limits::{check_ttl, invalid};
+use crate::service::limits::{check_count, check_ttl, invalid};
 
 /// The shortest TTL of a token.
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
@@ -26,10 +26,7 @@ impl CommandPayload for ChangeAccess {
             match change {
                 Self::SetGrants(set) => check_grants(set)?,
                 Self::CreateToken(create) => {
-                    if create.label.len() > MAX_USER_NAME_BYTES {
-                        let message = format!("a label has at most {MAX_USER_NAME_BYTES} bytes");
-                        return Err(Error::over_limit(message));
-                    }
+                    check_count("a label", create.label.len(), MAX_USER_NAME_BYTES, "bytes")?;
                     check_ttl(create.ttl.unwrap_or(MAX_TTL), MIN_TOKEN_TTL, MAX_TTL)?;
                 }
                 Self::Remove(_) | Self::RemoveToken(_) => {}
@@ -98,9 +95,5 @@ fn check_grants(set: &SetGrants) -> Result<(), Error> {
     if matches!(set.to, Grantee::Role(_)) && set.grants.iter().any(is_role) {
         return Err(invalid("a role cannot have another role"));
     }
-    if set.grants.len() > MAX_GRANTS {
-        let message = format!("a user or role has at most {MAX_GRANTS} grants");
-        return Err(Error::over_limit(message));
-    }
-    Ok(())
+    check_count("a user or role", set.grants.len(), MAX_GRANTS, "grants")
 }

@@ -12,7 +12,7 @@ use common::{
 use super::{
     CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules, Shape,
 };
-use crate::service::limits::{check_key, check_lifetime, check_size, invalid};
+use crate::service::limits::{check_count, check_key, check_lifetime, check_size, invalid};
 
 /// The size that a request counts for each item, because an item can change a block.
 const ITEM_BYTES: usize = 32;
@@ -48,11 +48,8 @@ impl CommandPayload for LoadFilter {
                 layer.is_some_and(|layer| block.block < layer.blocks)
                     && block.bits.len() == BLOOM_BLOCK_BYTES
             };
-            if load.blocks.len() > MAX_ITEMS {
-                return Err(Error::over_limit(format!(
-                    "a request has at most {MAX_ITEMS} blocks; send several"
-                )));
-            }
+            let count = load.blocks.len();
+            check_count("a request", count, MAX_ITEMS, "blocks; send several")?;
             if !load.blocks.iter().all(fits) {
                 return Err(invalid("the blocks do not belong to the Bloom filter"));
             }
@@ -86,11 +83,7 @@ fn check_filter(filter: &BloomFilter) -> Result<(), Error> {
 
 /// Returns the size of the items.
 pub(super) fn check_items(items: &[Bytes]) -> Result<usize, Error> {
-    if items.len() > MAX_ITEMS {
-        return Err(Error::over_limit(format!(
-            "a request has at most {MAX_ITEMS} items; send several"
-        )));
-    }
+    check_count("a request", items.len(), MAX_ITEMS, "items; send several")?;
     let bytes = items.iter().map(|item| item.len() + ITEM_BYTES).sum();
     check_size("list of items", bytes, MAX_DELETE_BYTES)?;
     Ok(bytes)

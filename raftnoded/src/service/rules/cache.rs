@@ -1,7 +1,6 @@
 //! Caches.
 
 use common::{
-    Error,
     protocol::{DescribeCaches, ListCaches, NoteReads, SetEviction, SetEvictionPolicy},
     types::Grant,
 };
@@ -11,7 +10,7 @@ use super::{
     Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape,
 };
-use crate::service::limits::{check_key_bytes, check_name};
+use crate::service::limits::{check_count, check_key_bytes, check_name};
 
 impl CommandPayload for SetEviction {
     const RULES: CommandRules<Self> = CommandRules {
@@ -41,11 +40,8 @@ impl CommandPayload for SetEvictionPolicy {
 impl CommandPayload for Box<NoteReads> {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |reads, _| {
-            if reads.keys.len() > MAX_NOTED_KEYS {
-                return Err(Error::over_limit(format!(
-                    "a report has at most {MAX_NOTED_KEYS} keys; send several"
-                )));
-            }
+            let count = reads.keys.len();
+            check_count("a report", count, MAX_NOTED_KEYS, "keys; send several")?;
             reads.keys.iter().try_for_each(|key| check_key_bytes(key))?;
             check_name(&reads.namespace).map(|()| 0)
         },

@@ -14,7 +14,9 @@ use super::{
     AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan,
     Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Shape, Uses,
 };
-use crate::service::limits::{check_key_bytes, check_name, check_size, check_ttl, invalid};
+use crate::service::limits::{
+    check_count, check_key_bytes, check_name, check_size, check_ttl, invalid,
+};
 
 impl CommandPayload for CreateNamespace {
     const RULES: CommandRules<Self> = CommandRules {
@@ -138,12 +140,8 @@ impl CommandPayload for Write {
 }
 
 pub(in crate::service) fn check_parts(txn: &Txn) -> Result<(), Error> {
-    match txn.parts() > MAX_ETCD_PARTS {
-        true => Err(Error::over_limit(format!(
-            "a transaction has at most {MAX_ETCD_PARTS} operations and comparisons; send several"
-        ))),
-        false => Ok(()),
-    }
+    let parts = "operations and comparisons; send several";
+    check_count("a transaction", txn.parts(), MAX_ETCD_PARTS, parts)
 }
 
 /// Checks the operations of all branches. A range needs the longest prefix that contains it.

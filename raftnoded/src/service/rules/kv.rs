@@ -11,7 +11,7 @@ use super::{
     AnyQuery, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape, bloom::check_items,
 };
-use crate::service::limits::{check_key, check_prefix};
+use crate::service::limits::{check_count, check_key, check_prefix};
 
 impl QueryPayload for Get {
     const RULES: QueryRules<Self> = QueryRules {
@@ -107,12 +107,7 @@ fn keys_of(window: &Window) -> &[bytes::Bytes] {
 impl QueryPayload for Browse {
     const RULES: QueryRules<Self> = QueryRules {
         limits: |browse| {
-            if browse.parts() > Self::ITEMS {
-                return Err(Error::over_limit(format!(
-                    "a page has at most {} keys; ask for fewer",
-                    Self::ITEMS
-                )));
-            }
+            check_count("a page", browse.parts(), Self::ITEMS, "keys; ask for fewer")?;
             let mut keys = keys_of(&browse.window).iter().chain([&browse.prefix]);
             keys.try_for_each(|key| check_prefix(&browse.namespace, key))
         },

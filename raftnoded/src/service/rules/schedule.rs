@@ -12,7 +12,10 @@ use super::{
     Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape,
 };
-use crate::{backup::check_timing, service::limits::invalid};
+use crate::{
+    backup::check_timing,
+    service::limits::{check_count, invalid},
+};
 
 /// The maximum length of the name of a schedule.
 const MAX_NAME_BYTES: usize = 64;
@@ -93,12 +96,8 @@ impl CommandPayload for Box<SetInventory> {
         limits: |set, _| {
             check_name(&set.name)?;
             let inventory = &set.inventory;
-            if inventory.backups.len().max(inventory.damaged.len()) > Inventory::MAX_FILES {
-                let most = Inventory::MAX_FILES;
-                return Err(Error::over_limit(format!(
-                    "an inventory has at most {most} files"
-                )));
-            }
+            let count = inventory.backups.len().max(inventory.damaged.len());
+            check_count("an inventory", count, Inventory::MAX_FILES, "files")?;
             Ok(0)
         },
         // Only members send it, after a backup or a request that has its own audit line.
