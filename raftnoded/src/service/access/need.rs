@@ -48,10 +48,7 @@ impl Need<'_> {
         match self {
             Self::Token => Ok(()),
             Self::Write(command) => rules::of_command(command).rights(user),
-            Self::Steps(steps) => {
-                let mut rules = steps.iter().map(rules::of_step);
-                rules.try_for_each(|step| step.rights(user))
-            }
+            Self::Steps(steps) => rules::may_run(steps, user),
             Self::Read(query) => query.rights(user),
             Self::Keys(namespace, keys) => user.read(namespace, **keys),
             Self::WriteKeys(namespace, keys) => user.write(namespace, *keys),

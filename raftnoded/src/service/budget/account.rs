@@ -21,8 +21,9 @@ use tokio::{
 };
 
 use super::{
-    Budget, POOLS, Purpose, RETRY_AFTER, SMALL,
+    Budget, POOLS, Purpose, SMALL,
     memory::{HOLDERS, acquire, permits},
+    overloaded,
 };
 use crate::service::context::sender::Protocol;
 
@@ -170,7 +171,7 @@ impl Account {
         deadline: Instant,
     ) -> Result<Reserved, Error> {
         let reserved = timeout_at(deadline, self.reserve(purpose, bytes)).await;
-        reserved.map_err(|_| overloaded(purpose))
+        reserved.map_err(|_| exhausted(purpose))
     }
 
     /// Reserves memory if it is free now.
@@ -190,7 +191,7 @@ impl Account {
         // The largest request does not need an empty pool, which a busy member never has.
         let most = self.0.budget.pool(Purpose::Requests).size() / 4 * 3;
         let reserved = self.try_reserve(Purpose::Requests, bytes.min(most));
-        reserved.ok_or_else(|| overloaded(Purpose::Requests))
+        reserved.ok_or_else(|| exhausted(Purpose::Requests))
     }
 
     /// Reserves memory that a reply probably does not need, if that makes no other request wait.
@@ -355,11 +356,9 @@ impl Account {
     }
 }
 
-fn overloaded(purpose: Purpose) -> Error {
-    Error::Overloaded {
-        reason: format!("too many large {} are in progress", <&str>::from(purpose)),
-        retry_after: RETRY_AFTER,
-    }
+fn exhausted(purpose: Purpose) -> Error {
+    let name: &str = purpose.into();
+    overloaded(format!("too many large {name} are in progress"))
 }
 
 /// A wait for the client. See [`Account::transfer`].

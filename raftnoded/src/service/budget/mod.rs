@@ -86,6 +86,14 @@ const TURN_BYTES: usize = 1 << 20;
 /// When a client should retry after an overload.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(20);
 
+/// Returns the error for an overload that ends soon.
+pub(super) fn overloaded(reason: impl Into<String>) -> Error {
+    Error::Overloaded {
+        reason: reason.into(),
+        retry_after: RETRY_AFTER,
+    }
+}
+
 /// A pool of memory. A request takes them in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "lowercase")]
@@ -232,10 +240,7 @@ impl Budget {
     /// Waits until no other exclusive command is in progress.
     pub(super) async fn exclude(&self, until: Instant) -> Result<MutexGuard<'_, ()>, Error> {
         let waited = tokio::time::timeout_at(until.into(), self.exclusive.lock()).await;
-        waited.map_err(|_| Error::Overloaded {
-            reason: "another undo or purge is in progress".to_owned(),
-            retry_after: RETRY_AFTER,
-        })
+        waited.map_err(|_| overloaded("another undo or purge is in progress"))
     }
 
     /// Lets other tasks run if this turn is over. Thousands of reads can become ready together, and heartbeats

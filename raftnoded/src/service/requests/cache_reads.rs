@@ -301,7 +301,7 @@ impl CacheReads {
 }
 
 /// Describes a cache that takes reports. If the state cannot be read, the member stops elsewhere.
-fn describe(replica: &Replica, name: &str) -> Option<CacheInfo> {
+pub(super) fn describe(replica: &Replica, name: &str) -> Option<CacheInfo> {
     let cache = state_machine::describe_cache(&*replica.engine, name).ok()?;
     cache.filter(|cache| cache.policy.is_some())
 }

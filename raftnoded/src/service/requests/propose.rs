@@ -6,7 +6,7 @@ use raftnoded_state::state_machine::{Interpreter, Reply};
 
 use crate::service::{
     access::permit::Permit,
-    budget::RETRY_AFTER,
+    budget::overloaded,
     context::{call::Call, replica::Replica},
 };
 
@@ -34,10 +34,7 @@ pub(super) async fn propose(
 fn for_client(error: ProposeError) -> Error {
     match error {
         ProposeError::NotLeader => Error::NotLeader { leader: None },
-        ProposeError::Overloaded => Error::Overloaded {
-            reason: "too many writes are waiting for the disks".to_owned(),
-            retry_after: RETRY_AFTER,
-        },
+        ProposeError::Overloaded => overloaded("too many writes are waiting for the disks"),
         ProposeError::NoQuorum => Error::NoLeader {
             reason: error.to_string(),
         },

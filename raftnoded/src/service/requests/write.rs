@@ -34,7 +34,7 @@ use super::{
 };
 use crate::service::{
     access::{audit::AuditLog, need::Need, permit::Permits},
-    budget::{Budget, RETRY_AFTER},
+    budget::{Budget, RETRY_AFTER, overloaded},
     context::{call::Call, lifecycle::Lifecycle, node::LocalNode, replica::Replica},
     limits::check_size,
     routing::route::Router,
@@ -281,10 +281,7 @@ async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
         let next = replica.consensus.applied() + 1;
         let until = call.reply_deadline().min(Instant::now() + RETRY_AFTER);
         if !replica.consensus.wait_for_applied(next, until).await || !call.has_time() {
-            return Err(Error::Overloaded {
-                reason: "it is removing expired keys".to_owned(),
-                retry_after: RETRY_AFTER,
-            });
+            return Err(overloaded("it is removing expired keys"));
         }
     }
 

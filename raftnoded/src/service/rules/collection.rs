@@ -17,7 +17,7 @@ use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{
     AnyCommand, AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Footprint,
-    Label, Plan, QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
+    Label, Plan, QueryPayload, QueryRules, Rights, Shape, Uses, may_run, of_step,
 };
 use crate::service::limits::{
     check_fixed, check_key, check_key_bytes, check_lifetime, check_name, check_size, fields_size,
@@ -414,11 +414,7 @@ impl QueryPayload for ReadSteps {
                 AnyQuery::limits(get)
             })
         },
-        rights: |read, user| {
-            read.0
-                .iter()
-                .try_for_each(|step| of_step(step).rights(user))
-        },
+        rights: |read, user| may_run(&read.0, user),
         parts: |read| Cost::of_all(read.0.iter().map(|step| of_step(step).cost(&mut |_| {}))).parts,
         plan: |read| {
             let is_quick = |step: &Step| {

@@ -152,6 +152,11 @@ pub(super) fn of_step(step: &Step) -> &dyn AnyCommand {
     step.payload::<dyn AnyCommand>()
 }
 
+/// Checks that a user may send all of these steps.
+pub(super) fn may_run(steps: &[Step], user: &Rights<'_>) -> Checked {
+    steps.iter().try_for_each(|step| of_step(step).rights(user))
+}
+
 /// Returns the rules of an operation of a transaction.
 pub(super) fn of_operation(operation: &Operation) -> &dyn AnyCommand {
     match operation {

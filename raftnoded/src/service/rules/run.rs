@@ -8,7 +8,8 @@ use common::{
 use raftnoded_base::limits::Scale;
 
 use super::{
-    Bounds, CommandPayload, CommandRules, Cost, Footprint, Label, Prerequisite, Shape, of_step,
+    Bounds, CommandPayload, CommandRules, Cost, Footprint, Label, Prerequisite, Shape, may_run,
+    of_step,
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
@@ -29,8 +30,7 @@ impl CommandPayload for Run {
         },
         rights: |run, user| {
             may_compare(&run.compare, user)?;
-            let mut steps = run.steps.iter();
-            steps.try_for_each(|step| of_step(step).rights(user))
+            may_run(&run.steps, user)
         },
         cost: |run, uses| {
             let costs = run.steps.iter().map(|step| of_step(step).cost(uses));

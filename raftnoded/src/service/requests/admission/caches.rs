@@ -7,11 +7,12 @@ use std::time::Instant;
 
 use common::{Error, protocol::Command};
 use raftnoded_base::process::disk::{Disk, Level};
-use raftnoded_state::state_machine::{self, Class};
+use raftnoded_state::state_machine::Class;
 
 use crate::service::{
-    budget::RETRY_AFTER,
+    budget::{RETRY_AFTER, overloaded},
     context::replica::Replica,
+    requests::cache_reads,
     rules::{self, Cost, Footprint},
 };
 
@@ -67,28 +68,16 @@ pub(crate) fn may_await_eviction(replica: &Replica, disk: &Disk, namespace: &str
 }
 
 pub(super) fn evicting() -> Error {
-    Error::Overloaded {
-        reason: "it is evicting keys from caches".to_owned(),
-        retry_after: RETRY_AFTER,
-    }
+    overloaded("it is evicting keys from caches")
 }
 
 pub(super) fn freeing() -> Error {
-    Error::Overloaded {
-        reason: "it is freeing the space of deleted data".to_owned(),
-        retry_after: RETRY_AFTER,
-    }
+    overloaded("it is freeing the space of deleted data")
 }
 
 fn has_cache(replica: &Replica, footprint: Footprint<'_>) -> bool {
     match footprint {
-        Footprint::Keys(namespace, _) => {
-            let cache = state_machine::describe_cache(&*replica.engine, namespace);
-            cache
-                .ok()
-                .flatten()
-                .is_some_and(|cache| cache.policy.is_some())
-        }
+        Footprint::Keys(namespace, _) => cache_reads::describe(replica, namespace).is_some(),
         Footprint::Txn(txn) => Footprint::all_in(txn).any(|part| has_cache(replica, part)),
         Footprint::Steps(steps) => steps
             .iter()
