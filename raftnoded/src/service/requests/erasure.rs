@@ -7,10 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{
-    client::Report,
-    types::{Member, ScrubStatus},
-};
+use common::types::{Member, ScrubStatus};
 use futures::future::join_all;
 use tokio::sync::Mutex;
 
@@ -69,11 +66,8 @@ impl ErasureSurvey {
     async fn progress_of(&self, member: &Member) -> ScrubStatus {
         let timeout = TIMEOUT + self.replica.consensus.allowance();
         let report = self.census.status_of(member, timeout).await;
-        let is_member = |report: &Report| {
-            report.status.cluster_id == format!("{:032x}", self.replica.cluster_id)
-        };
         let mut status = ScrubStatus::default();
-        let Some(report) = report.filter(is_member) else {
+        let Some(report) = report else {
             status.problem =
                 Some("it does not respond; start it, or remove it and wipe its disk".to_owned());
             return status;
