@@ -58,15 +58,14 @@ pub(super) async fn serve(
     // These messages have no token, so a closed cluster rejects them all.
     let caller = Caller::new(&socket, Protocol::Classic);
     let mut reserved = Reserved::default();
-    let reply = match (capacity, received) {
-        _ if let Err(error) = gateway.service.authenticate(caller, None).await => {
-            to_vec(&failure(error.to_string()))
-        }
-        (Capacity::Exceeded, _) => to_vec(&failure("the member has too many connections")),
-        (Capacity::Available, None) => to_vec(&failure(format!(
+    let login = gateway.service.authenticate(caller, None).await;
+    let reply = match (login, capacity, received) {
+        (Err(error), ..) => to_vec(&failure(error.to_string())),
+        (_, Capacity::Exceeded, _) => to_vec(&failure("the member has too many connections")),
+        (_, Capacity::Available, None) => to_vec(&failure(format!(
             "a message has at most {MAX_MESSAGE} bytes"
         ))),
-        (Capacity::Available, Some(message)) => {
+        (_, Capacity::Available, Some(message)) => {
             reply(&message, gateway, account, &mut reserved).await
         }
     };
