@@ -1,8 +1,9 @@
-//! Reads that may name a moment.
+//! Reads that may name a moment, and listings without values.
 
+use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{Consistency, Moment, ReadQuery},
+    types::{Consistency, List, Moment, ReadQuery},
 };
 
 /// Reads a past state, or the current one.
@@ -15,5 +16,16 @@ pub(crate) async fn read<Q: ReadQuery>(
     match moment {
         Some(moment) => client.read_at(query, moment, consistency).await,
         None => client.read(query, consistency).await,
+    }
+}
+
+/// Returns a listing of the first keys with a prefix, without values.
+pub(crate) fn first_keys(namespace: &str, prefix: Bytes, limit: u32) -> List {
+    List {
+        namespace: namespace.to_owned(),
+        prefix,
+        limit,
+        keys_only: true,
+        ..List::default()
     }
 }

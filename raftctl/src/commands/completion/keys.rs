@@ -3,12 +3,9 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use common::{
-    Client, Error,
-    types::{Consistency, List},
-};
+use common::{Client, Error, types::Consistency};
 
-use crate::mistakes::folder::is_separator;
+use crate::{mistakes::folder::is_separator, operations::state::first_keys};
 
 /// The number of keys in a request, and of completions after which the search stops.
 const PAGE: u32 = 100;
@@ -23,13 +20,7 @@ pub(super) async fn folder(
     typed: &[u8],
     deadline: Instant,
 ) -> Result<Vec<Bytes>, Error> {
-    let mut list = List {
-        namespace: namespace.to_owned(),
-        prefix: Bytes::copy_from_slice(typed),
-        limit: PAGE,
-        keys_only: true,
-        ..List::default()
-    };
+    let mut list = first_keys(namespace, Bytes::copy_from_slice(typed), PAGE);
 
     // `fold` cuts a key after the first separator that follows the typed text. So all keys of a folder give one name.
     let fold = |key: &Bytes| match key.iter().skip(typed.len()).position(is_separator) {

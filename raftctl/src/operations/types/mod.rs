@@ -8,9 +8,10 @@ mod shape;
 use bytes::Bytes;
 use common::{
     Client,
-    types::{Consistency, Entry, List, Moment, ValueType},
+    types::{Consistency, Entry, Moment, ValueType},
 };
 
+use super::state::first_keys;
 use kind::Type;
 
 /// An entry and its stored type.
@@ -51,15 +52,4 @@ async fn listed(
     let page = client.list_typed(list, moment, consistency).await.ok()?;
     let (entry, stored) = page.entries().find(|(entry, _)| entry.key == key)?;
     Some((entry.clone(), stored))
-}
-
-/// Returns a listing of the first keys with a prefix, without values.
-fn first_keys(namespace: &str, prefix: Bytes, limit: u32) -> List {
-    List {
-        namespace: namespace.to_owned(),
-        prefix,
-        limit,
-        keys_only: true,
-        ..List::default()
-    }
 }

@@ -12,8 +12,11 @@ use common::{
 };
 use futures::future::join_all;
 
-use super::{Typed, first_keys};
-use crate::formats::{shape::is_names_key, write::tree::Node};
+use super::Typed;
+use crate::{
+    formats::{shape::is_names_key, write::tree::Node},
+    operations::state::first_keys,
+};
 
 /// The number of keys that a sample has of each folder.
 const SAMPLED_KEYS: u32 = 8;
@@ -120,10 +123,7 @@ impl Sample {
             false => None,
         };
         let may_read = |prefix: &String| {
-            let covers = |grant: &Grant| match grant {
-                Grant::Read(it) | Grant::Write(it) => it.covers(namespace, prefix.as_bytes()),
-                grant => *grant == Grant::Admin,
-            };
+            let covers = |grant: &Grant| grant.lets_read(namespace, prefix.as_bytes());
             grants.as_ref().is_none_or(|it| it.iter().any(covers))
         };
 

@@ -6,11 +6,14 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::{Start, WatchItem, WatchOptions},
-    types::{Cursor, Entry, Event, EventKind, List, Revision, WatchTarget},
+    types::{Cursor, Entry, Event, EventKind, Revision, WatchTarget},
 };
 
 use super::rounds::Source;
-use crate::tui::requests::{read_anywhere, read_query};
+use crate::{
+    operations::state::first_keys,
+    tui::requests::{read_anywhere, read_query},
+};
 
 /// A namespace that a large change has locked delays the others by no more than this.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -103,13 +106,7 @@ async fn entries(client: &Client, source: &Source, prefix: &Bytes) -> Result<Vec
     if source.info.keys > MAX_LISTED.into() || source.info.bytes > MAX_BYTES {
         return Ok(Vec::new());
     }
-    let list = List {
-        namespace: source.info.name.clone(),
-        prefix: prefix.clone(),
-        limit: MAX_LISTED,
-        keys_only: true,
-        ..List::default()
-    };
+    let list = first_keys(&source.info.name, prefix.clone(), MAX_LISTED);
     let page = read_query(client, list).await?;
     // The first keys of many need not be the latest.
     Ok(match page.next {
