@@ -23,7 +23,10 @@ use crate::{
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
     connection::{credentials::Access, endpoint::parse_endpoint, saved::Saved},
     mistakes::folder,
-    operations::types::lookout::{Change, Lookout, WriteTarget},
+    operations::{
+        transfer::RETRY_TIMEOUT,
+        types::lookout::{Change, Lookout, WriteTarget},
+    },
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
     waiting::patience,
@@ -119,6 +122,16 @@ impl Invocation {
         let client = self.connect().await?;
         folder::check(&at.namespace, &at.key, &client, &self.output).await;
         Ok(client)
+    }
+
+    /// Connects for a transfer of keys. A real one retries for a long time while the cluster is down, unless the user
+    /// has chosen a timeout.
+    pub(crate) async fn connect_for_transfer(&self, is_dry_run: bool) -> Result<Client, Failure> {
+        if self.chosen || is_dry_run {
+            return self.connect().await;
+        }
+        self.connect_with(|config| config.timeout = RETRY_TIMEOUT)
+            .await
     }
 
     /// Connects to the cluster, after `change` has adjusted the settings of the client.

@@ -30,8 +30,8 @@ use crate::{
     formats::{Item, read::excerpt},
     mistakes::{grant, typo},
     operations::transfer::{
-        Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd,
-        expiry::Expiries, note_silence, place::Unit,
+        Change, Destination, OnConflict, Outcome, Rules, Writer, etcd, expiry::Expiries,
+        note_silence, place::Unit,
     },
     output::{
         Exit, Failure, Hint, Output, Record, Value,
@@ -229,15 +229,8 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
     let (output, command) = (&invocation.output, verb.command(args, invocation));
     let route = Route::parse(&command, &args.namespace, args.prefix.as_ref(), &args.names)?;
 
-    // A real transfer retries for a long time while the cluster is down, unless the user has chosen a timeout. The
-    // `impatient` client keeps the ordinary timeout, for the requests that need not wait that long.
-    let client = invocation
-        .connect_with(|config| {
-            if !invocation.chosen && !args.dry_run {
-                config.timeout = RETRY_TIMEOUT;
-            }
-        })
-        .await?;
+    let client = invocation.connect_for_transfer(args.dry_run).await?;
+    // This client keeps the ordinary timeout, for the requests that need not wait long for a cluster that is down.
     let impatient = client.with_timeout(invocation.timeout);
 
     let bar = output.progress(None, "{spinner} checking {human_pos} keys  {elapsed}");
@@ -469,10 +462,7 @@ async fn copy_batch(
         }
     }
 
-    match report.error.clone() {
-        Some(error) => Err(Unit::Key.refused(&report.failed(), error)),
-        None => Ok(()),
-    }
+    report.result(Unit::Key)
 }
 
 /// Warns of keys that other clients have created in the source. The move is complete, so nothing here fails.

@@ -107,10 +107,7 @@ impl Mover<'_, '_> {
             }
         }
 
-        match report.error.clone() {
-            Some(error) => Err(Unit::Key.refused(&report.failed(), error)),
-            None => Ok(()),
-        }
+        report.result(Unit::Key)
     }
 
     fn change(&self, item: Item) -> Change {

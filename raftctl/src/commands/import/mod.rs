@@ -24,9 +24,7 @@ use crate::{
     cluster,
     formats::read::{Format, Target, leases},
     mistakes::{folder::check_prefix, grant, typo},
-    operations::transfer::{
-        Destination, OnConflict, RETRY_TIMEOUT, check::Options, etcd, place::Unit,
-    },
+    operations::transfer::{Destination, OnConflict, check::Options, etcd, place::Unit},
     output::{Exit, Failure, Hint, Record, Value, hint},
     system::signals::Signals,
 };
@@ -193,13 +191,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let leases = args.leases.as_deref().map(leases::read).transpose()?;
     let source = Source::open(args)?;
     let name = source.name();
-    let client = invocation
-        .connect_with(|config| {
-            if !invocation.chosen && !args.dry_run {
-                config.timeout = RETRY_TIMEOUT;
-            }
-        })
-        .await?;
+    let client = invocation.connect_for_transfer(args.dry_run).await?;
     // Only the import itself waits long for a cluster that is down.
     let impatient = client.with_timeout(invocation.timeout);
     let target = Target {

@@ -150,10 +150,7 @@ impl<'a> Import<'a> {
             }
         }
 
-        match report.error.clone() {
-            Some(error) => Err(self.unit.refused(&report.failed(), error)),
-            None => Ok(()),
-        }
+        report.result(self.unit)
     }
 
     fn skip_existing(&mut self, item: &Item) {

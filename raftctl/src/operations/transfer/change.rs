@@ -9,7 +9,8 @@ use common::{
     types::{Entry, KeyName, Lifetime, Quota, Revision},
 };
 
-use crate::formats::Item;
+use super::place::Unit;
+use crate::{formats::Item, output::Failure};
 
 /// What to do if a key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -155,11 +156,15 @@ impl Report {
         self.outcomes.extend(outcomes);
     }
 
-    /// Returns the keys of the transaction that has failed.
-    pub(crate) fn failed(&self) -> Vec<Item> {
+    /// Fails if the writer has stopped at an error. The failure names the keys of that transaction.
+    pub(crate) fn result(&self, unit: Unit) -> Result<(), Failure> {
+        let Some(error) = self.error.clone() else {
+            return Ok(());
+        };
         let all = self.outcomes.iter();
         let failed = all.filter(|(_, outcome)| *outcome == Outcome::Failed);
-        failed.map(|(change, _)| change.item.clone()).collect()
+        let items = Vec::from_iter(failed.map(|(change, _)| change.item.clone()));
+        Err(unit.refused(&items, error))
     }
 }
 

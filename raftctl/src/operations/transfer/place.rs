@@ -27,10 +27,8 @@ impl Unit {
 
     /// Returns the error for a key that must not exist.
     pub(crate) fn exists(self, item: &Item) -> Failure {
-        let message = format!("{self} {}: key {} exists", item.line, excerpt(&item.key));
-        Failure::new(Exit::PRECONDITION, "exists", message).with_hint(
-            "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them",
-        )
+        let key = excerpt(&item.key);
+        conflict(format!("{self} {}: key {key} exists", item.line))
     }
 
     /// Returns the error for items that the cluster refuses.
@@ -44,6 +42,12 @@ impl Unit {
         let failure = narrower_grant(items, &error).unwrap_or_else(|| error.into());
         failure.reworded(|cause| format!("{place}: {cause}"))
     }
+}
+
+/// Creates the failure for a key that the destination already has.
+pub(crate) fn conflict(message: String) -> Failure {
+    Failure::new(Exit::PRECONDITION, "exists", message)
+        .with_hint("--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them")
 }
 
 /// Explains a refused write, if a grant for the folder that has all items is enough.

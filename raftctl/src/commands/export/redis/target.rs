@@ -11,7 +11,8 @@ use redis::{Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, pipe
 use super::OnConflict;
 use crate::{
     formats::read::excerpt,
-    output::{Exit, Failure},
+    operations::transfer::place::conflict,
+    output::Failure,
     redis_server::{Server, evicted, info},
 };
 
@@ -77,9 +78,7 @@ pub(super) struct Target {
 
 /// Returns the error for a key that Redis already has.
 pub(super) fn exists(key: &[u8]) -> Failure {
-    let message = format!("key {} exists in Redis", excerpt(key));
-    Failure::new(Exit::PRECONDITION, "exists", message)
-        .with_hint("--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them")
+    conflict(format!("key {} exists in Redis", excerpt(key)))
 }
 
 impl Target {
