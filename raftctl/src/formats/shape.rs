@@ -34,6 +34,12 @@ pub(super) fn names_key(names: &Names) -> (String, String) {
     (format!("{NAMES}{:08x}", checksum.sum()), value)
 }
 
+/// Returns the folders above a key: `a` and `a/b` for `a/b/c`.
+pub(crate) fn folders_above(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let slashes = (0..key.len()).filter(|at| key[*at] == b'/');
+    slashes.map(|slash| &key[..slash])
+}
+
 /// Whether a key lists the names of its table.
 pub(crate) fn is_names_key(key: &[u8]) -> bool {
     key[..key.len().saturating_sub(8)].ends_with(NAMES.as_bytes())

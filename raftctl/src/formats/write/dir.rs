@@ -5,7 +5,7 @@ use std::{collections::HashSet, ffi::OsStr, os::unix::ffi::OsStrExt, path::PathB
 use bytes::Bytes;
 
 use super::{Pair, Written, each};
-use crate::system::folder::is_reserved;
+use crate::{formats::shape::folders_above, system::folder::is_reserved};
 
 /// The longest name that common file systems allow.
 const MAX_NAME: usize = 255;
@@ -18,10 +18,7 @@ pub(crate) fn write(pairs: &[Pair]) -> Written<Vec<(PathBuf, Bytes)>> {
     let keys = pairs.iter().map(|(key, _)| &key[..]);
     let folders: HashSet<&[u8]> = keys
         .filter(|key| check(key).is_ok())
-        .flat_map(|key| {
-            let ends = (0..key.len()).filter(move |end| key[*end] == b'/');
-            ends.map(move |end| &key[..end])
-        })
+        .flat_map(folders_above)
         .collect();
     each(pairs, |key, value| {
         check(key)?;
