@@ -226,10 +226,7 @@ impl Registration<'_> {
         let mut outage = Outage::new("the registration", self.output);
 
         loop {
-            self.client
-                .namespace(namespace)
-                .wait_until_missing(key.clone())
-                .await;
+            space.wait_until_missing(key.clone()).await;
 
             // If the lease is gone too, store the key under a new one.
             let stored = async {

@@ -1,8 +1,9 @@
 //! `raftctl slow`: shows requests that took long.
 
-use std::time::{Duration, UNIX_EPOCH};
-
-use common::types::{ActivityRequest, SlowRequest};
+use common::{
+    json::time::date,
+    types::{ActivityRequest, SlowRequest},
+};
 
 use super::Invocation;
 use crate::output::{Failure, Record, Tone, Value};
@@ -22,10 +23,8 @@ pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
     }
     all.sort_by_key(|(_, request)| request.at_ms);
     let records = all.into_iter().map(|(name, request)| {
-        let at = UNIX_EPOCH.checked_add(Duration::from_millis(request.at_ms));
-        let at = at.map(|at| humantime::format_rfc3339_millis(at).to_string());
         Record::new()
-            .field("time", at)
+            .field("time", date(request.at_ms))
             .field("member", name)
             .tone(Tone::Accent)
             .field("operation", request.operation)

@@ -136,7 +136,7 @@ fn needs(txn: &Txn) -> Vec<Need<'_>> {
         needs.push(Need::read(&comparison.namespace, &comparison.key));
     }
 
-    for operation in txn.then.iter().chain(&txn.otherwise) {
+    for operation in txn.operations() {
         match operation {
             Operation::Get(get) => needs.push(Need::read(&get.namespace, &get.key)),
             Operation::Put(put) => needs.push(Need::write(&put.namespace, &put.key)),
@@ -168,7 +168,7 @@ fn leases(txn: &Txn) -> Vec<LeaseId> {
 /// Returns the keys that either branch writes in each namespace.
 fn written(txn: &Txn) -> BTreeMap<&str, Vec<Bytes>> {
     let mut written = BTreeMap::<&str, Vec<Bytes>>::new();
-    for operation in txn.then.iter().chain(&txn.otherwise) {
+    for operation in txn.operations() {
         let (namespace, keys) = match operation {
             Operation::Get(_) => continue,
             Operation::Put(put) => (&put.namespace, vec![put.key.clone()]),
@@ -208,7 +208,7 @@ async fn warn_of_losses(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let (mut named, mut prefixes) = (BTreeMap::<&str, BTreeSet<Bytes>>::new(), BTreeSet::new());
-    for operation in txn.then.iter().chain(&txn.otherwise) {
+    for operation in txn.operations() {
         match operation {
             Operation::Delete(delete) => named
                 .entry(&delete.namespace)

@@ -13,7 +13,7 @@ use common::{
     Client, Error, Rejection,
     client::{Start, Watch, WatchItem, WatchOptions},
     json::{change_type, time::date},
-    types::{Consistency, Cursor, DescribeNamespace, EventKind, PreviousValue, WatchTarget},
+    types::{Cursor, EventKind, PreviousValue, WatchTarget},
 };
 use rustix::process::Signal;
 
@@ -211,10 +211,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
 /// Notes if the namespace does not exist yet, and suggests a similar name.
 async fn note_missing(name: &str, client: &Client, output: &Output) {
-    let describe = DescribeNamespace {
-        name: name.to_owned(),
-    };
-    let described = client.read(describe, Consistency::STALE).await;
+    let described = client.describe_namespace(name).stale().await;
     if let Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) = described {
         let guess = typo::guess(name, client).await;
         output.note(format!("namespace {name:?} does not exist yet{guess}"));

@@ -6,10 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{
-    Client,
-    types::{Consistency, List},
-};
+use common::Client;
 
 use crate::output::{
     Failure, Hint, Output, command, error::argument, hint, shell::option, text::quote,
@@ -114,17 +111,12 @@ async fn first(namespace: &str, prefix: &Bytes, takes: Takes, client: &Client) -
     if prefix.is_empty() {
         return None;
     }
-    let list = List {
-        namespace: namespace.to_owned(),
-        prefix: prefix.clone(),
-        limit: 1,
-        keys_only: true,
-        ..List::default()
-    };
-    let entries = client.read(list, Consistency::STALE).await.ok()?.entries;
+    let space = client.namespace(namespace);
+    let list = space.list(prefix.clone()).keys_only().limit(1).stale();
+    let entries = list.await.ok()?.entries;
     match entries.into_iter().next() {
         None if takes == Takes::PastPrefix => {
-            let history = client.namespace(namespace).history(prefix.clone());
+            let history = space.history(prefix.clone());
             let change = history.limit(1).await.ok()?.changes.pop()?;
             Some(change.event.key)
         }

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
-    types::{Consistency, Count, GetRevision, List, Revision},
+    types::{GetRevision, Revision},
 };
 
 use super::{
@@ -17,21 +17,21 @@ use super::{
 use crate::{
     formats::{Item, read::excerpt},
     mistakes::{folder, grant},
-    operations::transfer::{
-        OnConflict,
-        check::{Check, Options},
-        etcd,
-        place::Unit,
+    operations::{
+        state::first_keys,
+        transfer::{
+            OnConflict,
+            check::{Check, Options},
+            etcd,
+            place::{self, Unit},
+        },
     },
     output::{
-        Exit, Failure, Record, Table, Tone,
+        Failure, Record, Table, Tone,
         shell::word,
         text::{counted, grouped, quote},
     },
 };
-
-const CONFLICT_HINT: &str =
-    "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them";
 
 /// The source and the destination before the first write.
 #[derive(Default)]
@@ -73,12 +73,9 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         check.assume_new_keys();
     }
     if is_safe(&survey, &check, job).await? {
-        let count = Count {
-            namespace: route.from.namespace.clone(),
-            prefix: route.from.name.clone(),
-        };
-        let counted = job.patiently(client.read(count, Default::default()));
-        survey.keys = counted.await?.count;
+        let space = client.namespace(&route.from.namespace);
+        let count = space.count(route.from.name.clone());
+        survey.keys = job.patiently(count.into_future()).await?;
         return match survey.keys {
             0 => Err(not_found(job, 0).await),
             _ => Ok(survey),
@@ -206,8 +203,7 @@ impl Survey {
 /// Returns the error for a new name that is taken.
 pub(super) fn conflict(key: &[u8], route: &Route) -> Failure {
     let (key, namespace) = (excerpt(key), &route.to.namespace);
-    let message = format!("key {key} exists in namespace {namespace:?}");
-    Failure::new(Exit::PRECONDITION, "exists", message).with_hint(CONFLICT_HINT)
+    place::conflict(format!("key {key} exists in namespace {namespace:?}"))
 }
 
 /// Describes a key for a dry run.
@@ -224,14 +220,8 @@ fn row(item: &Item, exists: bool, job: &Job) -> Record {
 
 /// Returns the first key with a prefix.
 async fn first(namespace: &str, prefix: &Bytes, job: &Job<'_>) -> Result<Option<Bytes>, Error> {
-    let list = List {
-        namespace: namespace.to_owned(),
-        prefix: prefix.clone(),
-        limit: 1,
-        keys_only: true,
-        ..List::default()
-    };
-    let page = job.client.read(list, Consistency::Linearizable).await?;
+    let list = job.client.namespace(namespace).list(prefix.clone());
+    let page = list.keys_only().limit(1).await?;
     Ok(page.entries.into_iter().next().map(|entry| entry.key))
 }
 
@@ -247,13 +237,8 @@ async fn is_vacant(job: &Job<'_>) -> Result<bool, Error> {
 
 /// Returns the keys of the destination that have a lease.
 async fn leased(job: &Job<'_>) -> Result<HashSet<Bytes>, Error> {
-    let mut list = List {
-        namespace: job.route.to.namespace.clone(),
-        prefix: job.route.to.name.clone(),
-        limit: u32::from(!job.route.is_prefix),
-        keys_only: true,
-        ..List::default()
-    };
+    let Side { namespace, name } = &job.route.to;
+    let mut list = first_keys(namespace, name.clone(), u32::from(!job.route.is_prefix));
     let mut keys = HashSet::new();
     loop {
         let page = match job.client.read(list.clone(), Default::default()).await {
@@ -326,14 +311,10 @@ async fn check_folder(job: &Job<'_>) -> Result<(), Failure> {
         return Err(Failure::usage(message, hint));
     }
 
-    let count = async |prefix: &Bytes| {
-        let (namespace, prefix) = (from.namespace.clone(), prefix.clone());
-        let reply = job
-            .client
-            .read(Count { namespace, prefix }, Default::default());
-        Ok::<_, Error>(reply.await?.count)
-    };
-    if let others @ 1.. = count(&from.name).await?.saturating_sub(count(&name).await?) {
+    let space = job.client.namespace(&from.namespace);
+    let with_prefix = space.count(from.name.clone()).await?;
+    let in_folder = space.count(name.clone()).await?;
+    if let others @ 1.. = with_prefix.saturating_sub(in_folder) {
         job.output().shortfall(format!(
             "the prefix {} also matches {} outside the folder {}",
             quote(&from.name),

@@ -6,17 +6,18 @@
 //! - A key that the import overwrites or deletes has the revision of its last write, so the plan shows a conflict.
 //! - A key that the import adds may be new in the file, or deleted since 40. Only the history can tell.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, pin::pin};
 
 use bytes::Bytes;
 use common::{
     Error, ErrorCode,
-    types::{Lifetime, Revision, WatchTarget},
+    types::{Lifetime, Revision},
 };
+use futures::TryStreamExt;
 
 use super::Invocation;
 use crate::{
-    formats::read::excerpt,
+    formats::{read::excerpt, shape::folders_above},
     operations::transfer::plan::{Plan, Wanted},
     output::{
         Exit, Failure, Output, Tally, command, hint,
@@ -151,8 +152,7 @@ pub(super) fn conflict(message: String) -> Failure {
 ///
 /// A nested export unfolds an object into keys. So the deleted key that had the value of `a/b/c` may be any of these.
 fn key_and_folders(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let slashes = (0..key.len()).filter(|at| key[*at] == b'/');
-    slashes.map(|slash| &key[..slash]).chain([key])
+    folders_above(key).chain([key])
 }
 
 /// Returns the keys that existed at one revision and are gone at another, with the revisions that removed them.
@@ -162,28 +162,15 @@ async fn removed(
     to: Revision,
 ) -> Result<BTreeMap<Bytes, Revision>, Error> {
     let space = prefix.client.namespace(&prefix.namespace);
+    let mut differences = pin!(space.diff(prefix.prefix.clone(), from).to(to).differences());
+
     let mut removed = BTreeMap::new();
-    let mut next_page = None::<Bytes>;
-
-    loop {
-        let target = WatchTarget::Prefix(prefix.prefix.clone());
-        let mut request = space.diff_of(target, from).to(to);
-        if let Some(start) = next_page {
-            request = request.page(start);
-        }
-        let page = request.await?;
-
-        for difference in page.differences {
-            if difference.after.is_none() {
-                removed.insert(difference.key, difference.revision);
-            }
-        }
-
-        next_page = page.next;
-        if next_page.is_none() {
-            return Ok(removed);
+    while let Some(difference) = differences.try_next().await? {
+        if difference.after.is_none() {
+            removed.insert(difference.key, difference.revision);
         }
     }
+    Ok(removed)
 }
 
 /// Returns the failure for a revision `since` that the cluster has not reached.

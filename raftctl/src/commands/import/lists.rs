@@ -2,15 +2,17 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    future::ready,
     hash::{BuildHasher, RandomState},
+    pin::pin,
 };
 
 use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
-    types::{Entry, List, ValueType},
+    types::{Entry, ValueType},
 };
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use super::Args;
 use crate::{
@@ -116,19 +118,11 @@ impl Lists {
                     && !shape::is_names_key(&entry.key)
             }
         };
-        let mut list = List {
-            namespace: args.namespace.clone(),
-            prefix: prefix.clone(),
-            keys_only: !skips,
-            ..List::default()
-        };
-        loop {
-            let page = client.read(list.clone(), Default::default()).await?;
-            let old = page.entries.into_iter().find(is_old);
-            list.page = page.next;
-            if old.is_some() || list.page.is_none() {
-                return Ok(old.map(|entry| entry.key));
-            }
+        let mut list = client.namespace(&args.namespace).list(prefix.clone());
+        if !skips {
+            list = list.keys_only();
         }
+        let mut old = pin!(list.entries().try_filter(|entry| ready(is_old(entry))));
+        Ok(old.try_next().await?.map(|entry| entry.key))
     }
 }

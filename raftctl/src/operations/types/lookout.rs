@@ -10,9 +10,7 @@ use bytes::Bytes;
 use common::{
     Client,
     protocol::{Browse, BrowseItem, TypedPut, Window},
-    types::{
-        Consistency, DescribeNamespace, Entry, Get, Lifetime, Put, Revision, ValueType, WhoAmI,
-    },
+    types::{Consistency, Entry, Get, Lifetime, Put, Revision, ValueType, WhoAmI},
 };
 use futures::future::join_all;
 use tokio::{task::JoinHandle, time::timeout};
@@ -252,11 +250,8 @@ impl WriteTarget {
             }
         }
 
-        let describe = DescribeNamespace {
-            name: self.namespace.clone(),
-        };
-        let info = self.client.read(describe, Consistency::STALE).await.ok()?;
-        info.settings.default_ttl
+        let describe = self.client.describe_namespace(&self.namespace).stale();
+        describe.await.ok()?.settings.default_ttl
     }
 
     /// Returns what a put has replaced. `version` and `revision` are those of the put.
