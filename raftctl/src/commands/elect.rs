@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Client,
-    client::{Start, WatchItem, WatchOptions},
+    client::{Start, WatchItem},
     types::{Entry, WatchTarget},
 };
 
@@ -16,7 +16,7 @@ use crate::{
     mistakes::grant::Need,
     output::{Failure, Output, Table, command, hint},
     system::signals::Signals,
-    waiting::follow::Follow,
+    waiting::follow::{Follow, trigger},
 };
 
 /// The pause before a failed request is repeated.
@@ -143,15 +143,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 /// Prints the leader and every change.
 async fn observe(claim: &Claim<'_>, client: &Client, signals: &mut Signals) -> Result<(), Failure> {
     let output = claim.output;
-    let options = WatchOptions {
-        namespace: claim.namespace.to_owned(),
-        target: WatchTarget::Prefix(format!("{}/", claim.name).into()),
-        start: Start::Initial,
-        previous: false,
-        keys_only: true,
-        resync: true,
-    };
-    let mut follow = Follow::new(client.watch(options), output);
+    let target = WatchTarget::Prefix(format!("{}/", claim.name).into());
+    let watch = trigger(client, claim.namespace, target, Start::Initial);
+    let mut follow = Follow::new(watch, output);
     let mut table = Table::streaming(&[9, 36, 20]);
     let gone = Output::reader_gone();
     tokio::pin!(gone);

@@ -1,8 +1,9 @@
 //! Watches that resume after a failover, and tell the user about longer outages.
 
 use common::{
-    Error,
-    client::{Watch, WatchItem},
+    Client, Error,
+    client::{Start, Watch, WatchItem, WatchOptions},
+    types::WatchTarget,
 };
 
 use crate::output::{Failure, Output};
@@ -42,6 +43,23 @@ impl<'a> Outage<'a> {
             self.output.note(format!("{} has resumed", self.what));
         }
     }
+}
+
+/// Returns a watch that only tells when to read. So it needs no values, and goes on after changes were lost.
+pub(crate) fn trigger(
+    client: &Client,
+    namespace: &str,
+    target: WatchTarget,
+    start: Start,
+) -> Watch {
+    client.watch(WatchOptions {
+        namespace: namespace.to_owned(),
+        target,
+        start,
+        previous: false,
+        keys_only: true,
+        resync: true,
+    })
 }
 
 /// A watch that resumes.

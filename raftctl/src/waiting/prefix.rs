@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Client, Error, HyperLogLog,
-    client::{Start, WatchItem, WatchOptions},
+    client::{Start, WatchItem},
     types::{
         CloseView, Cursor, Entry, EventKind, List, Moment, OpenView, Revision, ValueType, ViewId,
         WatchTarget,
@@ -17,7 +17,10 @@ use common::{
 use futures::{Stream, stream};
 use tokio::time::{sleep, timeout};
 
-use super::{follow::Outage, large};
+use super::{
+    follow::{Outage, trigger},
+    large,
+};
 use crate::output::{Exit, Failure, Output, command, hint, text::size};
 
 /// The maximum memory for the keys.
@@ -207,14 +210,9 @@ impl Prefix {
 
     /// Waits for the end of the first set of changes after a revision.
     async fn changed(&self, after: Revision) -> Result<(), Error> {
-        let mut watch = self.client.watch(WatchOptions {
-            namespace: self.namespace.clone(),
-            target: WatchTarget::Prefix(self.prefix.clone()),
-            start: Start::At(Cursor::at(after + 1)),
-            previous: false,
-            keys_only: true,
-            resync: true,
-        });
+        let target = WatchTarget::Prefix(self.prefix.clone());
+        let start = Start::At(Cursor::at(after + 1));
+        let mut watch = trigger(&self.client, &self.namespace, target, start);
         let mut change = async || loop {
             match watch.next().await {
                 // Sketches and collections change all the time, and are no configuration.

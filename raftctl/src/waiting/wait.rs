@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use common::{
     Client, Error, Rejection,
-    client::{Start, WatchItem, WatchOptions},
+    client::{Start, WatchItem},
     types::{Consistency, Get, GetReply, WatchTarget},
 };
 use tokio::time::timeout;
 
-use super::follow::Follow;
+use super::follow::{Follow, trigger};
 use crate::output::{
     Failure, Output,
     text::{exact, quote},
@@ -27,14 +27,8 @@ pub(crate) async fn for_key(
     client: &Client,
     output: &Output,
 ) -> Result<Option<GetReply>, Failure> {
-    let watch = client.watch(WatchOptions {
-        namespace: get.namespace.clone(),
-        target: WatchTarget::Key(get.key.clone()),
-        start: Start::Initial,
-        previous: false,
-        keys_only: true,
-        resync: true,
-    });
+    let target = WatchTarget::Key(get.key.clone());
+    let watch = trigger(client, &get.namespace, target, Start::Initial);
     let mut follow = Follow::new(watch, output);
 
     // The watch only says when to look. It has no values, so each report is followed by a read.
