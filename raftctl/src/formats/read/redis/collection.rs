@@ -53,10 +53,7 @@ impl<'a> Pages<'a> {
             CollectionKind::List => self.list(redis, at as u64)?,
             CollectionKind::Stream => self.stream(redis, at.into())?,
             CollectionKind::Set => plain(self.scan(redis, "SSCAN", at as u64)?),
-            CollectionKind::Hash => {
-                let fields = pairs(self.scan(redis, "HSCAN", at as u64)?);
-                fields.map(|it| Element::Field(it.0, it.1)).collect()
-            }
+            CollectionKind::Hash => fields(self.scan(redis, "HSCAN", at as u64)?),
             _ => scored(self.scan(redis, "ZSCAN", at as u64)?)?,
         };
 
@@ -124,18 +121,14 @@ pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
     Some(object.to_json()).filter(|json| json.len() <= MAX_JSON_BYTES && !object.0.is_empty())
 }
 
-/// Returns the fields of a hash, if this reply to `HSCAN` has all of them.
-pub(super) fn whole_hash(reply: Value) -> Option<Vec<Element>> {
-    let (next, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply).ok()?;
-    (next == 0).then(|| pairs(words).map(|it| Element::Field(it.0, it.1)).collect())
-}
-
-/// Adds the command that reads a list, a set or a sorted set if it is short. Most are, and need no further request.
+/// Adds the command that reads a list, set, sorted set or hash if it is short. Most are, and need no further request.
 pub(super) fn read_short(reads: &mut Pipeline, key: &[u8], kind: CollectionKind) {
     match kind {
         CollectionKind::List => reads.cmd("LRANGE").arg((key, 0, SHORT)),
         CollectionKind::Set => reads.cmd("SSCAN").arg((key, 0, "COUNT", SHORT)),
         CollectionKind::SortedSet => reads.cmd("ZSCAN").arg((key, 0, "COUNT", SHORT)),
+        // Most hashes fit into one page.
+        CollectionKind::Hash => reads.cmd("HSCAN").arg((key, 0, "COUNT", PAGE)),
         _ => reads.cmd("EXISTS").arg(key),
     };
 }
@@ -151,6 +144,7 @@ pub(super) fn whole_short(reply: Value, kind: CollectionKind) -> Option<Vec<Elem
     match kind {
         CollectionKind::Set if next == 0 => Some(plain(words)),
         CollectionKind::SortedSet if next == 0 => scored(words).ok(),
+        CollectionKind::Hash if next == 0 => Some(fields(words)),
         _ => None,
     }
 }
@@ -164,6 +158,10 @@ fn scored(words: Vec<Vec<u8>>) -> RedisResult<Vec<Element>> {
         Ok(Element::Scored(member, score))
     };
     pairs(words).map(element).collect()
+}
+
+fn fields(words: Vec<Vec<u8>>) -> Vec<Element> {
+    pairs(words).map(|it| Element::Field(it.0, it.1)).collect()
 }
 
 fn plain(values: Vec<Vec<u8>>) -> Vec<Element> {

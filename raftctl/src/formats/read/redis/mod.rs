@@ -16,9 +16,7 @@ use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
 use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, pipe};
 
 use self::{
-    collection::{
-        MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_hash, whole_short,
-    },
+    collection::{MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_short},
     eviction::Eviction,
     field_ttls::FieldTtls,
 };
@@ -98,7 +96,7 @@ impl Reader<'_, '_> {
                 .iter()
                 .zip(&fetched)
                 .filter_map(|(key, it)| match &it.0 {
-                    Ok(Content::Hash(fields)) => Some((&key[..], &fields[..])),
+                    Ok(Content::Short(CollectionKind::Hash, all)) => Some((&key[..], &all[..])),
                     _ => None,
                 });
             self.field_ttls.check(&mut self.redis, hashes, self.sink)?;
@@ -140,7 +138,7 @@ impl Reader<'_, '_> {
         };
         match content {
             Content::String(value) => self.string(item, value),
-            Content::Hash(fields) => self.hash(item, fields),
+            Content::Short(CollectionKind::Hash, fields) => self.hash(item, fields),
             Content::Short(kind, elements) => self.whole(item, kind, elements),
             Content::Collection(kind) => self.collection(item, kind),
         }
@@ -284,9 +282,7 @@ impl Reader<'_, '_> {
 /// The content of a key.
 enum Content {
     String(Vec<u8>),
-    /// All fields of a short hash.
-    Hash(Vec<Element>),
-    /// All elements of a short list, set or sorted set.
+    /// All elements of a short list, set, sorted set or hash.
     Short(CollectionKind, Vec<Element>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
@@ -332,8 +328,6 @@ fn fetch_contents(
     for (key, kind) in keys.iter().zip(types) {
         match (kind.as_str(), CollectionKind::from_name(kind)) {
             ("string", _) => _ = reads.cmd("GET").arg(key),
-            // Most hashes fit into one page, and need no further request.
-            ("hash", _) => _ = reads.cmd("HSCAN").arg((key, 0, "COUNT", collection::PAGE)),
             (_, Some(kind)) => read_short(&mut reads, key, kind),
             (_, None) => _ = reads.cmd("EXISTS").arg(key),
         }
@@ -349,10 +343,6 @@ fn fetch_contents(
         let value = match (kind.as_str(), reply) {
             ("string", Value::BulkString(value)) => Ok(Content::String(value)),
             ("string" | "none", _) => Err(GONE.to_owned()),
-            ("hash", reply) => match whole_hash(reply) {
-                Some(fields) => Ok(Content::Hash(fields)),
-                None => Ok(Content::Collection(CollectionKind::Hash)),
-            },
             (_, reply) => match CollectionKind::from_name(kind) {
                 Some(kind) => Ok(match whole_short(reply, kind) {
                     Some(elements) => Content::Short(kind, elements),
