@@ -11,10 +11,10 @@ use redis::{Connection, FromRedisValue, RedisResult, Value, cmd, from_redis_valu
 
 use super::collection::{PAGE, unexpected};
 
-/// An item of a reply to `XINFO`. Older servers lack some fields.
-type Fields = HashMap<String, Value>;
+/// An item of a reply to `XINFO` or `FUNCTION LIST`. Older servers lack some fields.
+pub(super) type Fields = HashMap<String, Value>;
 
-fn field<T: FromRedisValue>(fields: &mut Fields, name: &str) -> Option<T> {
+pub(super) fn field<T: FromRedisValue>(fields: &mut Fields, name: &str) -> Option<T> {
     from_redis_value(fields.remove(name)?).ok()
 }
 

@@ -1,9 +1,8 @@
 //! Names what a server has besides the keys that a scan finds.
 
-use std::collections::HashMap;
+use redis::{Connection, cmd};
 
-use redis::{Connection, Value, cmd, from_redis_value};
-
+use super::groups::{Fields, field};
 use crate::{
     formats::read::{Sink, excerpt},
     redis_server::info,
@@ -27,7 +26,7 @@ pub(super) fn warn_of_the_rest(redis: &mut Connection, database: i64, sink: &mut
     if fields.get("cluster_enabled").is_some_and(|it| it == "1") {
         sink.warn("this is one node of a Redis Cluster; import each primary".to_owned());
     }
-    let libraries: Vec<HashMap<String, Value>> = match cmd("FUNCTION").arg("LIST").query(redis) {
+    let libraries: Vec<Fields> = match cmd("FUNCTION").arg("LIST").query(redis) {
         Err(error) if error.code() == Some("NOPERM") => {
             let text = "any functions stay behind, and this user may not list them";
             return sink.warn(text.to_owned());
@@ -36,12 +35,10 @@ pub(super) fn warn_of_the_rest(redis: &mut Connection, database: i64, sink: &mut
         libraries => libraries.unwrap_or_default(),
     };
     for mut library in libraries {
-        let name = library
-            .remove("library_name")
-            .map(from_redis_value::<Vec<u8>>);
+        let name = field::<Vec<u8>>(&mut library, "library_name");
         let text = format!(
             "skipped the functions of library {}; raftnode has no FCALL, so send their code with EVAL",
-            excerpt(name.and_then(Result::ok).unwrap_or_default())
+            excerpt(name.unwrap_or_default())
         );
         sink.warn_of("functions", text);
     }
