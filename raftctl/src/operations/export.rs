@@ -49,7 +49,9 @@ pub(crate) struct Exported {
 /// Takes the keys of an export, in order.
 pub(crate) trait Receiver {
     /// Starts with the revision of the keys.
-    fn begin(&mut self, prefix: &[u8], revision: Revision) -> Result<(), Failure>;
+    fn begin(&mut self, _prefix: &[u8], _revision: Revision) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// Starts a page. The TTLs of its entries count from `read_at`.
     async fn begin_page(&mut self, _entries: &[Entry], _read_at: Instant) -> Result<(), Failure> {

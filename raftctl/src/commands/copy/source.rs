@@ -6,7 +6,7 @@ use std::time::Instant;
 use std::{cell::RefCell, collections::HashSet, future::pending};
 
 use bytes::Bytes;
-use common::types::{BloomBlock, Element, Entry, Revision, StreamId, ValueType, WatchTarget};
+use common::types::{BloomBlock, Element, Entry, StreamId, ValueType, WatchTarget};
 use tokio::sync::mpsc::{self, Sender};
 
 use super::Job;
@@ -249,10 +249,6 @@ impl Resumable for Source<'_> {
 }
 
 impl Receiver for Source<'_> {
-    fn begin(&mut self, _: &[u8], _: Revision) -> Result<(), Failure> {
-        Ok(())
-    }
-
     async fn begin_page(&mut self, _: &[Entry], read_at: Instant) -> Result<(), Failure> {
         self.read_at = Some(read_at);
         Ok(())

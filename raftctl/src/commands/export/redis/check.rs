@@ -67,10 +67,6 @@ impl Resumable for Check<'_> {
 }
 
 impl Receiver for Check<'_> {
-    fn begin(&mut self, _: &[u8], _: Revision) -> Result<(), Failure> {
-        Ok(())
-    }
-
     fn entry(&mut self, entry: &Entry, _: Option<ValueType>) -> Result<(), Failure> {
         // A Bloom filter is not exported.
         self.keys.extend(entry.bloom.is_none().then(|| Found {
