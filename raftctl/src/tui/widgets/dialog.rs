@@ -8,9 +8,9 @@ use ratatui::{
     text::{Line, Span},
 };
 
-use super::{Panel, centered, diff, input::Input, inset, put};
+use super::{Panel, centered, diff, input::Input, inset, put, wrapped};
 use crate::tui::{
-    text::{pad, widest, wrap},
+    text::{pad, widest},
     theme,
 };
 
@@ -185,10 +185,8 @@ impl Dialog {
         let wide = (widest(effect.lines()) + 4).clamp(least, WIDTH.1);
         let cells = wide.min(area.width.into()).saturating_sub(4);
         let lines = |text: &str, style: Style| {
-            let lines = text.lines().flat_map(|line| wrap(line, cells));
-            lines
-                .map(|line| Some(Line::styled(line, style)))
-                .collect::<Vec<_>>()
+            let lines = text.lines().flat_map(|line| wrapped(line, cells, style));
+            lines.map(Some).collect::<Vec<_>>()
         };
         // Each part ends with an empty line.
         let mut body: Vec<Option<Line>> = Vec::new();

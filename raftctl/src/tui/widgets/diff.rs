@@ -2,13 +2,13 @@
 
 use ratatui::text::Line;
 
-use super::value::{Form, expand_tabs};
+use super::{
+    value::{Form, expand_tabs},
+    wrapped,
+};
 use crate::{
     output::diff::{self, Kind},
-    tui::{
-        text::{rows, wrap},
-        theme,
-    },
+    tui::{text::rows, theme},
 };
 
 /// The part of a diff that is shown, in bytes.
@@ -62,8 +62,7 @@ pub(crate) fn layout(lines: &[diff::Line], width: usize) -> Vec<Line<'static>> {
             Kind::Removed => theme::BAD,
             Kind::Added => theme::GOOD,
             Kind::Note => {
-                let text = wrap(&line.text, width).into_iter();
-                all.extend(text.map(|row| Line::styled(row, theme::DIM)));
+                all.extend(wrapped(&line.text, width, theme::DIM));
                 continue;
             }
         };

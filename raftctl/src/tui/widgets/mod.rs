@@ -49,13 +49,17 @@ fn highlight(buffer: &mut Buffer, area: Rect, pattern: &Regex) {
     }
 }
 
+/// Breaks a text between words into lines of one style.
+pub(crate) fn wrapped(text: &str, cells: usize, style: Style) -> Vec<Line<'static>> {
+    let lines = text::wrap(text, cells).into_iter();
+    lines.map(|line| Line::styled(line, style)).collect()
+}
+
 /// Writes a centred text and details, to explain why an area is empty.
 pub(crate) fn message(buffer: &mut Buffer, area: Rect, text: &str, details: &str) {
     let cells = usize::from(area.width).saturating_sub(4).min(72);
-    let text = text::wrap(text, cells).into_iter().map(Line::raw);
-    let details = text::wrap(details, cells).into_iter();
-    let details = details.map(|line| Line::styled(line, theme::DIM));
-    let lines: Vec<Line> = text.chain(details).collect();
+    let mut lines = wrapped(text, cells, theme::PLAIN);
+    lines.extend(wrapped(details, cells, theme::DIM));
     let top = usize::from(area.height).saturating_sub(lines.len()) * 2 / 5;
     for (row, line) in area.rows().skip(top).zip(lines) {
         line.centered().render(row, buffer);

@@ -22,7 +22,7 @@ use crate::tui::{
     progress::WAITING,
     text::{self, escape, grouped, percent, rounded, size},
     theme,
-    widgets::{Pane, Panel, value::Form},
+    widgets::{Pane, Panel, value::Form, wrapped},
 };
 
 /// The part of a value that is shown.
@@ -339,11 +339,8 @@ fn lines(
         Ok(Content::Folder(page)) => folder(page, name, width),
         Ok(Content::Missing) => vec![Line::styled("The key no longer exists.", theme::DIM)],
         Err(reason) => {
-            let lines = text::wrap(&format!("The value could not be read: {reason}"), width);
-            lines
-                .into_iter()
-                .map(|line| Line::styled(line, theme::BAD))
-                .collect()
+            let text = format!("The value could not be read: {reason}");
+            wrapped(&text, width, theme::BAD)
         }
     }
 }

@@ -19,6 +19,7 @@ use crate::{
         widgets::{
             Panel, message,
             table::{Column, Row},
+            wrapped,
         },
     },
 };
@@ -99,8 +100,7 @@ impl Elements {
                 .map(|it| Line::styled(it, theme::DIM)),
         );
         if let Some(reason) = self.error() {
-            let text = text::wrap(&format!("{UNREAD} {reason}"), width).into_iter();
-            lines.extend(text.map(|line| Line::styled(line, theme::BAD)));
+            lines.extend(wrapped(&format!("{UNREAD} {reason}"), width, theme::BAD));
         }
         let line = |it: &Listed| match self.is_numbered() {
             true => it.line.clone(),
