@@ -28,7 +28,10 @@ use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     transport::Credentials,
-    types::{Change, Consistency, List, MemberDetails, MemberStatus, ProblemCode, Role},
+    types::{
+        Change, Consistency, List, MemberDetails, MemberStatus, ProblemCode, Role,
+        TransferLeaderRequest,
+    },
 };
 use tempfile::TempDir;
 
@@ -457,9 +460,17 @@ impl Cluster {
         wait_for(
             "the member acknowledges all committed entries",
             async || {
-                // Only the current leader reports lags.
-                let status = self.status(self.leader_now().await?).await?;
+                let leader = self.leader_now().await?;
+                let status = self.status(leader).await?;
                 let goal = *goal.get_or_insert(status.commit);
+
+                // A leader reports only the progress of its followers, so the member must become one.
+                if leader == index {
+                    let to_another = TransferLeaderRequest { to: None };
+                    self.client().await.transfer_leader(to_another).await.ok()?;
+                    return None;
+                }
+
                 let id = self.status(index).await?.id;
                 let lag = status.lags.iter().find(|lag| lag.id == id)?;
                 (lag.matched >= Some(goal)).then_some(())
