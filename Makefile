@@ -92,10 +92,15 @@ demo-stop: ## Stop the members of the demo; their data stays
 
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 
-# The three builds of the tests. `cargo test` turns the simulation on by itself, but `cargo build` does not.
+# The tests have two builds. The quick one has the libraries of the product, without optimization or RocksDB.
+QUICK := --locked --profile quick --workspace --exclude tests --exclude simulator --exclude checker \
+  --no-default-features --features raftnoded/cloud --lib
+# `cargo test` turns the simulation on by itself, but `cargo build` does not.
 FULL := --locked --workspace --features tests/simulation
-MINIMAL := $(FULL) --no-default-features
-QUICK := $(MINIMAL) --profile quick
+BUILD_FULL := $(CARGO_ROCKSDB) build $(FULL) --bins --examples --test tests
+
+# The second tier has no unit tests of these crates, because their optimized build would take minutes.
+SECOND_TIER := --exclude raftctl --exclude raftnoded --exclude raftnoded-raft
 
 # watched SECONDS: names the tests that hang once `cargo test` has printed nothing for that long.
 watched = --config "target.'cfg(unix)'.runner = ['$(CURDIR)/scripts/test-runner', '$(1)']"
@@ -105,31 +110,35 @@ TEST_FULL := $(CARGO_ROCKSDB) test $(FULL) $(call watched,900) --no-fail-fast
 # listed SECTION: the lines in that section of tests/tiers.txt.
 listed = $(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' tests/tiers.txt)
 SLOW := $(call listed,slow)
+LOAD := $(call listed,load)
 CLIENTS := $(call listed,clients)
 SKIP_ON_REQUEST := $(addprefix --skip ,$(call listed,on request))
 
 # Tests often wait, so there are more threads than cores: threads PER_CORE.
 threads = export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? $(1) * $(CORES) : 6 * $(1)))}
 
-test: setup ## Check the format, and run the first tier of tests (no RocksDB, no root)
-	@command -v curl >/dev/null || { echo "please install curl" >&2; exit 1; }
-	cargo fmt --all --check
+test: setup ## Check the format, and run the first tier: the unit tests (no RocksDB, no root)
+	@cargo fmt --all --check
 	$(call threads,3)
 	$(TEST_QUICK) -- $(addprefix --skip ,$(SLOW))
 
 test-all: test lint test-slow ## Run make test, make lint and make test-slow, as CI does
 
-# The unit tests of the clients are all in the first tier. Those of the daemon run again, now with RocksDB and cloud storage.
-test-slow: setup-all previous-release ## Run the second tier: slow tests, RocksDB, fault scenarios and an upgrade
-	@$(CARGO_ROCKSDB) build $(FULL) --bins --examples --test tests
-	$(call threads,2)
-	$(TEST_FULL) --lib --exclude raftnode --exclude raftctl
-	$(TEST_FULL) --test tests -- $(SLOW)
-	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST) $(addprefix --skip ,$(CLIENTS))
-	$(UPGRADE) compatibility::rolling::short
+# The first command builds all tests at once, which keeps the cores busy.
+test-slow: setup-all ## Run the second tier: real processes, simulations and RocksDB
+	@$(TEST_FULL) $(SECOND_TIER) --exclude raftnode --lib --test tests --no-run
+	$(BUILD_FULL)
+	$(call threads,3)
+	$(TEST_FULL) $(SECOND_TIER) --exclude raftnode --lib
+	$(TEST_FULL) $(SECOND_TIER) --doc
+	$(TEST_FULL) --test tests -- --include-ignored $(SKIP_ON_REQUEST) $(addprefix --skip ,$(LOAD) $(CLIENTS))
+
+test-load: setup-all ## Run the tests with heavy load, one at a time
+	@$(BUILD_FULL)
+	$(TEST_FULL) --test tests -- --ignored --test-threads 1 $(SKIP_ON_REQUEST) $(LOAD)
 
 test-clients: setup-clients ## Run the test suite of Redis, and client libraries in five languages
-	@$(CARGO_ROCKSDB) build $(FULL) --bins
+	@$(BUILD_FULL)
 	$(call threads,1)
 	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST) $(CLIENTS)
 
@@ -143,25 +152,25 @@ lint: setup-rocksdb ## Run clippy, build the documentation, and check the script
 TIER ?= 1
 $(if $(filter 1 2,$(TIER)),,$(error TIER must be 1 or 2))
 IS_TIER_2 := $(filter 2,$(TIER))
-TEST_ONE := $(if $(IS_TIER_2),$(TEST_FULL),cargo test $(QUICK) $(call watched,900))
+TEST_ONE := $(if $(IS_TIER_2),$(TEST_FULL) --test tests,cargo test $(QUICK) $(call watched,900))
+ALSO_IGNORED := $(if $(IS_TIER_2),--include-ignored $(SKIP_ON_REQUEST))
 
-test-one: $(if $(IS_TIER_2),setup-clients,setup) ## Run the tests whose names contain NAME (TIER=2 optimizes, and adds the ignored ones)
+test-one: $(if $(IS_TIER_2),setup-clients,setup) ## Run the unit tests whose names contain NAME, or with TIER=2 the end-to-end tests
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name [TIER=2]}
-	count() { $(TEST_ONE) --quiet -- --list "$$name" "$$@" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
-	found=$$(count)
-	[ "$$found" -gt $(if $(IS_TIER_2),0,"$$(count --ignored)") ] ||
+	$(if $(IS_TIER_2),$(BUILD_FULL))
+	found=$$($(TEST_ONE) --quiet -- --list "$$name" $(ALSO_IGNORED) | awk '/: test$$/ { n++ } END { print n + 0 }')
+	[ "$$found" -gt 0 ] ||
 	  { echo "no test of tier $(TIER) has \"$$name\" in its name$(if $(IS_TIER_2),,; try TIER=2)" >&2; exit 1; }
-	$(TEST_ONE) -- "$$name"
-	$(if $(IS_TIER_2),$(TEST_ONE) --test tests -- --ignored $(SKIP_ON_REQUEST) "$$name")
+	$(TEST_ONE) -- "$$name" $(ALSO_IGNORED)
 
 test-deb: package-programs ## Install the Debian package and the archive into a new Debian system, and start them there (PGO=no builds faster)
 	@scripts/setup deb
-	$(CARGO_ROCKSDB) build $(FULL) --bins
+	$(BUILD_FULL)
 	export RAFTNODE_PROGRAMS=$(RELEASE)
 	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored --nocapture --test-threads 1 packaging::on_request::
 
 test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten times
-	@$(CARGO_ROCKSDB) build $(FULL) --bins
+	@$(BUILD_FULL)
 	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored patroni::
 
 PREVIOUS := 0.6
@@ -170,23 +179,22 @@ PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=0.6, or a commit)
 	@scripts/with-rocksdb scripts/build-release $(PREVIOUS) $(PREVIOUS_BIN)
 
-# Runs the tests of upgrades whose names follow.
-UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
-
+# Some unit tests of the stored formats have a variant for RocksDB, which the first tier lacks.
 test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=0.6, or a commit)
-	@$(CARGO_ROCKSDB) build $(FULL) --bins
-	$(UPGRADE) --nocapture compatibility::rolling::
+	@$(BUILD_FULL)
+	RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(TEST_FULL) --test tests -- --ignored --nocapture compatibility::rolling::
+	$(TEST_FULL) --exclude raftctl --exclude raftnode --lib -- data_dir:: offline:: storage::
 
 MINUTES ?= 10
 
-simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1)
+simulate: setup-rocksdb ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1)
 	@export SIMULATE_MINUTES=$(MINUTES) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%) $(BUG:%=RAFTNODE_BUG=%)
-	cargo build $(MINIMAL) --bins
-	cargo test --quiet $(MINIMAL) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
+	$(BUILD_FULL)
+	$(CARGO_ROCKSDB) test --quiet $(FULL) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
 
-simulate-bugs: setup ## Show that new seeds find each deliberate bug within five minutes (BUG=part_of_a_name)
-	@cargo build $(MINIMAL) --bins
-	$(BUG:%=SIMULATE_BUGS=%) cargo test --quiet $(MINIMAL) --test tests -- --ignored --nocapture on_request::each_bug
+simulate-bugs: setup-rocksdb ## Show that new seeds find each deliberate bug within five minutes (BUG=part_of_a_name)
+	@$(BUILD_FULL)
+	$(BUG:%=SIMULATE_BUGS=%) $(CARGO_ROCKSDB) test --quiet $(FULL) --test tests -- --ignored --nocapture on_request::each_bug
 
 REMOVE ?= 0
 
@@ -197,22 +205,21 @@ simulate-checks: setup-all ## List the checks that new seeds never fire, and rem
 FUZZ_MINUTES ?= 10
 
 # A failing input ends only its own target.
-fuzz: setup ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
-	@targets() { cargo test --quiet $(MINIMAL) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
+fuzz: setup-rocksdb ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
+	@targets() { $(CARGO_ROCKSDB) test --quiet $(FULL) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
 	count=$$(targets --list | grep -c ': test$$')
 	FUZZ_SECONDS=$$(($(FUZZ_MINUTES) * 60 / count)) targets --nocapture --test-threads 1
 
 SOAK_STORE ?= memory
 SOAK_MINUTES ?= 60
-SOAK_BUILD := $(if $(filter rocksdb,$(SOAK_STORE)),$(FULL),$(MINIMAL))
 
 soak: setup-all ## Inject faults at random and check every answer (SOAK_MINUTES=60, SOAK_STORE=memory, SOAK_REPORT=FILE)
-	@$(CARGO_ROCKSDB) build $(SOAK_BUILD) --bins
+	@$(BUILD_FULL)
 	export SOAK_STORE=$(SOAK_STORE) SOAK_MINUTES=$(SOAK_MINUTES) SOAK_REPORT=$(abspath $(SOAK_REPORT))
-	$(CARGO_ROCKSDB) test $(SOAK_BUILD) --test tests -- --ignored --nocapture --test-threads 1 soak::random_faults
+	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored --nocapture --test-threads 1 soak::random_faults
 
-fix: setup ## Format, and apply the fixes of clippy
-	@cargo clippy $(MINIMAL) --all-targets --fix --allow-dirty --allow-staged
+fix: setup-rocksdb ## Format, and apply the fixes of clippy
+	@$(CARGO_ROCKSDB) clippy $(FULL) --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
 # Benchmarks
@@ -280,8 +287,9 @@ bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, 
 	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
 
-reference: setup ## Update the pages on commands, settings and problems from the programs
-	@WRITE_REFERENCE=1 cargo test $(MINIMAL) -- cli::docs::reference
+reference: setup-rocksdb ## Update the pages on commands, settings and problems from the programs
+	@$(BUILD_FULL)
+	WRITE_REFERENCE=1 $(TEST_FULL) --test tests -- cli::docs::reference
 
 screenshots: optimized ## Update the pictures of the README with the real program
 	@cargo test --locked --release -p tests -- --ignored --nocapture cli::pictures::

@@ -5,8 +5,8 @@
 //!
 //! `tiers.txt` says which command runs which test.
 
-/// Defines a test that runs an async function once with each store. RocksDB is in the second tier. With a
-/// reason, the memory store is, too.
+/// Defines a test that runs an async function once with each store. Plain `cargo test` ignores RocksDB. With a
+/// reason, it ignores the memory store, too.
 macro_rules! on_both_stores {
     ($test:ident $(, $reason:literal)?) => {
         mod $test {
@@ -26,7 +26,7 @@ macro_rules! on_both_stores {
 }
 
 /// Defines a test that runs an async function once with an open and once with a closed cluster. With a reason,
-/// both are in the second tier.
+/// plain `cargo test` ignores both.
 macro_rules! open_and_closed {
     ($test:ident $(, $reason:literal)?) => {
         mod $test {

@@ -194,7 +194,7 @@ async fn maintain(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-#[ignore = "test-all: slow"]
+#[ignore = "test-load: heavy load"]
 async fn all_requests_succeed() {
     for store in variable("TRAINING_STORES", "memory".to_owned()).split(' ') {
         for access in [Access::Open, Access::Closed] {

@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::harness::{
-    cluster::{Cluster, Direct, Http, Slot, wait_for},
+    cluster::{Cluster, Direct, Http, wait_for},
     faults::disks::{Disks, Filler},
     resp, seed, skip,
 };
@@ -303,9 +303,8 @@ async fn writes_are_rejected_while_a_majority_of_disks_is_full() {
 
 /// Needs no root: the reserve is so large that a file of moderate size reaches it.
 #[tokio::test]
+#[ignore = "test-load: other tests take and free space on the same file system"]
 async fn a_member_is_read_only_while_its_free_space_is_below_the_reserve() {
-    // Other clusters take and free space on the same file system.
-    let _alone = Slot::alone();
     let place = tempfile::tempdir().expect("directory");
     let found = rustix::fs::statvfs(place.path()).expect("file system");
     let free = found.f_bavail * found.f_frsize;
@@ -395,7 +394,7 @@ async fn a_member_exits_when_it_cannot_write_its_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "test-all: needs root and RocksDB"]
+#[ignore = "test-load: heavy load"]
 async fn a_disk_of_the_same_size_takes_a_store_and_health_warns_without_room_for_a_copy() {
     let mut cluster = Cluster::prepare(3, &["--store", "rocksdb"]);
     let disks = match Disks::under(&mut cluster, 160 << 20) {
@@ -432,7 +431,7 @@ async fn a_disk_of_the_same_size_takes_a_store_and_health_warns_without_room_for
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "test-all: needs root and RocksDB"]
+#[ignore = "test-load: heavy load"]
 async fn a_deleted_list_leaves_a_small_disk_before_a_write_fails_or_a_cache_loses_a_key() {
     for (store, values) in [("memory", 900), ("rocksdb", 1500)] {
         let mut cluster = Cluster::prepare(1, &["--store", store]);

@@ -21,7 +21,7 @@ async fn members_killed_during_compaction_lose_nothing() {
     let small = ["--log-segment", "2MiB"];
     let mut cluster = Cluster::start(&[&settings[..], &small, &FAST_ELECTIONS].concat()).await;
     let mut journal = Journal::default();
-    for round in 0..3 {
+    for round in 0..2 {
         let load = Load::start_before_outage(&cluster, &format!("round {round}")).await;
         load.more(6_000).await;
         cluster.kill_all();

@@ -54,7 +54,7 @@ async fn compact(cluster: &Cluster) {
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn a_full_member_restarts_and_receives_a_snapshot_within_its_limit() {
     let mut cluster = Cluster::prepare(3, &SNAPSHOTS);
     for member in cluster.members_mut() {
@@ -216,7 +216,7 @@ async fn a_full_cluster_moves_to_rocksdb_while_it_runs() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn a_deleted_set_costs_no_cache_a_key_raises_no_alarm_and_fails_no_write() {
     let cluster = Cluster::start(&["--max-memory", "64MiB"]).await;
     let raftctl = cluster.raftctl(0);

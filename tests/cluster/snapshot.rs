@@ -16,7 +16,7 @@ use common::{
 
 use crate::harness::{
     background::BackgroundClient,
-    cluster::{Cluster, Slot, wait_for},
+    cluster::{Cluster, wait_for},
 };
 
 /// Writes while the member is down. They fill more than one segment.
@@ -154,9 +154,8 @@ const LOG_BOUND: u64 = 24 << 20;
 const DISK_BOUND: u64 = 48 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: needs RocksDB"]
+#[ignore = "test-load: heavy load"]
 async fn overwriting_keys_does_not_grow_the_disk_usage() {
-    let _alone = Slot::alone();
     let sizes = [
         "--snapshot-every",
         "2MiB",

@@ -109,11 +109,6 @@ impl Upgrade {
         self.check().await;
     }
 
-    async fn replace(&mut self, index: usize, release: Release) {
-        self.stop(index).await;
-        self.start(index, release).await;
-    }
-
     /// Kills a member while it leads.
     async fn kill_as_leader(&mut self, index: usize) {
         let cluster = &self.run.cluster;
@@ -245,8 +240,8 @@ impl Upgrade {
     }
 }
 
-/// In a short run, only one member goes back.
-async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
+/// Upgrades all members, goes back, upgrades again, and finishes.
+async fn upgrade(store: &'static str, closed: bool) {
     let mut plan = Plan::new(store);
     "make test-upgrade".clone_into(&mut plan.command);
     let mut cluster = Cluster::prepare(3, &plan.arguments());
@@ -269,13 +264,9 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     // The command cannot tell this cluster from one that has finished an upgrade.
     upgrade.cannot_finish("none", 0).await;
 
-    for release in [New, Old] {
-        match is_short {
-            true => upgrade.replace(0, release).await,
-            false => upgrade.roll(release).await,
-        }
+    for release in [New, Old, New] {
+        upgrade.roll(release).await;
     }
-    upgrade.roll(New).await;
 
     let (old, new) = (upgrade.raftctl(Old, 0), upgrade.raftctl(New, 0));
     wait_for("the old raftctl names the next step", async || {
@@ -296,20 +287,16 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     upgrade.run.finish(20 * CALLS).await;
 }
 
-macro_rules! upgrades {
-    ($($name:ident: $store:literal, $closed:literal, $is_short:literal;)*) => {$(
-        #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-        #[ignore = "needs the previous release: make test-upgrade"]
-        async fn $name() {
-            upgrade($store, $closed, $is_short).await;
-        }
-    )*};
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "needs the previous release: make test-upgrade"]
+async fn memory_closed() {
+    upgrade("memory", true).await;
 }
 
-upgrades! {
-    memory_closed: "memory", true, false;
-    rocksdb_open: "rocksdb", false, false;
-    short: "rocksdb", false, true;
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "needs the previous release: make test-upgrade"]
+async fn rocksdb_open() {
+    upgrade("rocksdb", false).await;
 }
 
 #[tokio::test]

@@ -155,7 +155,7 @@ const RETURNING: Duration = Duration::from_secs(120);
 /// Scenario 9: imports and another program fill all disks. No member exits, and nothing that was
 /// acknowledged is lost. `RAFTNODE_FILLS` sets the number of rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s09_imports_fill_all_disks() {
     let mut plan = Plan::new("rocksdb");
     plan.settings.clear();

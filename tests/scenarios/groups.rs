@@ -105,7 +105,7 @@ fn work(address: &str, mut next: u64, running: &AtomicBool, turns: &AtomicUsize)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s20_a_group_accounts_for_each_item() {
     let mut cluster = Cluster::start(&Plan::new("rocksdb").with_fast_elections().arguments()).await;
     assert_eq!(

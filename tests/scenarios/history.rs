@@ -292,7 +292,7 @@ async fn inject(run: &mut Run, fault: Fault, writer: &Writer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s16_past_lists_and_events_fit_together() {
     let mut plan = Plan::new("rocksdb").with_fast_elections();
     plan.links = true;

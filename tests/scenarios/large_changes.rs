@@ -368,7 +368,7 @@ async fn has_keys(cluster: &Cluster, index: usize) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s18_large_changes_stay_atomic() {
     use Fault::{KillAll, KillLeader, OtherWrites, Snapshot};
     let mut scene = Scene::start().await;

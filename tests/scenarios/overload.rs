@@ -168,7 +168,7 @@ async fn watch(direct: &Direct, from: Cursor) -> Result<WatchReply, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s15_leader_is_overloaded() {
     let mut plan = Plan::new("rocksdb");
     plan.settings.extend(SETTINGS.map(str::to_owned));

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The functions of all scripts. The first tier has neither jq nor redis-cli.
+# The functions of all scripts. They need neither jq nor redis-cli.
 
 set -o pipefail
 

@@ -202,7 +202,7 @@ pub(super) fn table() -> Vec<Row> {
 }
 
 #[tokio::test]
-#[ignore = "test-all: needs RocksDB"]
+#[ignore = "test-load: heavy load"]
 async fn commands_at_a_follower_with_rocksdb() {
     let mut limited = Limited::start("rocksdb").await;
     let follower = limited.cluster.follower().await;

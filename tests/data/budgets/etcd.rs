@@ -136,7 +136,7 @@ fn rows(past: i64) -> Vec<Row> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn no_etcd_call_harms_a_cluster() {
     let mut limited = Limited::start("memory").await;
     limited.cluster.create_etcd_namespace(NAMESPACE).await;

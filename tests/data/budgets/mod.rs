@@ -2,7 +2,8 @@
 //!
 //! Each protocol has a table. A command that is missing from its table fails the test.
 //!
-//! These tests run one at a time, so each table uses only one of the stores.
+//! `make test-load` runs these tests one at a time, because other clusters could delay heartbeats. Each table uses only
+//! one of the stores.
 
 mod collections;
 mod etcd;
@@ -10,7 +11,7 @@ mod native;
 mod redis;
 mod together;
 
-use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Slot, wait_for};
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, wait_for};
 
 /// The memory of each member.
 const MEMORY: u64 = 512 << 20;
@@ -19,8 +20,6 @@ const MEMORY: u64 = 512 << 20;
 struct Limited {
     cluster: Cluster,
     term: u64,
-    // Other clusters could delay heartbeats.
-    _alone: Slot,
 }
 
 impl Limited {
@@ -30,7 +29,6 @@ impl Limited {
     }
 
     async fn with(settings: &[&str]) -> Self {
-        let alone = Slot::alone();
         let mut cluster = Cluster::prepare(3, settings);
         for member in cluster.members_mut() {
             member.limit_memory(MEMORY);
@@ -43,11 +41,7 @@ impl Limited {
             (details.level == details.supported_level).then_some(term)
         })
         .await;
-        Self {
-            cluster,
-            term,
-            _alone: alone,
-        }
+        Self { cluster, term }
     }
 
     /// Asserts that all members run, and are still in the first term.

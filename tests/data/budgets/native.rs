@@ -686,7 +686,7 @@ impl Limited {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: needs RocksDB"]
+#[ignore = "test-load: heavy load"]
 async fn no_request_harms_a_cluster() {
     let mut limited = Limited::start("rocksdb").await;
     let client = limited.cluster.client().await.with_timeout(TIMEOUT);
@@ -769,7 +769,7 @@ fn steps_of_redis() -> Vec<Row<Command>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn no_step_of_redis_harms_a_cluster() {
     let mut limited = Limited::start("memory").await;
     fill(&limited.cluster.client().await.with_timeout(TIMEOUT)).await;

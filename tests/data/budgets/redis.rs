@@ -270,7 +270,7 @@ pub(super) async fn no_row_harms_a_member(
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn commands_at_the_leader_with_the_memory_store() {
     let mut limited = Limited::start("memory").await;
     let leader = limited.cluster.leader().await;
@@ -278,7 +278,7 @@ async fn commands_at_the_leader_with_the_memory_store() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn clients_that_do_not_read_share_one_budget() {
     let mut limited = Limited::start("memory").await;
     let follower = limited.cluster.follower().await;

@@ -160,7 +160,7 @@ async fn read_everywhere(cluster: &Cluster, index: usize, key: &'static str) -> 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn nearly_full_members_answer_while_all_protocols_stall_and_flood() {
     const SMALL: usize = 2000;
     let mut limited = Limited::with(&[]).await;

@@ -16,7 +16,6 @@ mod pty;
 mod raftctl;
 mod restore;
 mod screen;
-mod slot;
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +43,6 @@ pub(crate) use process::Process;
 pub(crate) use pty::Terminal;
 pub(crate) use raftctl::{Raftctl, Run, finish};
 pub(crate) use screen::{Kind, Screen};
-pub(crate) use slot::Slot;
 
 /// Default timeout of a condition. Generous, for busy machines.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -126,15 +124,12 @@ pub(crate) struct Cluster {
     /// For a closed cluster.
     tokens: Option<access::Tokens>,
     directory: TempDir,
-    // Dropped last, when the processes have exited.
-    _slot: Slot,
 }
 
 impl Cluster {
     /// Prepares members n1, n2, ... without starting them.
     pub(crate) fn prepare(count: usize, settings: &[&str]) -> Self {
         panics::remember();
-        let slot = Slot::shared();
         let directory = tempfile::tempdir().expect("temporary directory");
         let addresses: Vec<(String, String)> = (0..count)
             .map(|_| {
@@ -164,7 +159,6 @@ impl Cluster {
             members,
             tokens: None,
             directory,
-            _slot: slot,
         }
     }
 

@@ -11,7 +11,7 @@ use futures::{FutureExt, future::LocalBoxFuture};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{machine, tell};
-use crate::harness::{SEED, cluster::Slot, seed};
+use crate::harness::{SEED, seed};
 
 /// This variable names a deliberate bug that all members have.
 pub(crate) const BUG: &str = "RAFTNODE_BUG";
@@ -64,7 +64,6 @@ fn run_erased<'a>(
     launch: Box<dyn FnOnce(&Launcher) + '_>,
 ) {
     if !simulator::is_isolated() {
-        let _slot = Slot::shared();
         let test = thread::current().name().expect("a test").to_owned();
         return launch(&Launcher { test });
     }

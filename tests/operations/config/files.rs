@@ -6,7 +6,6 @@ use super::{
     printed::{Running, addresses, paste},
     refused,
 };
-use crate::harness::cluster::Slot;
 
 /// Returns a text as editors save it: with CRLF and blank lines, in each encoding.
 fn saved(text: &str) -> [Vec<u8>; 4] {
@@ -67,7 +66,6 @@ fn an_unusable_file_is_rejected_with_the_cause() {
 
 #[tokio::test]
 async fn a_ca_and_a_token_have_any_encoding() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let home = home.path();
     paste(home, "raftnoded ca new ca.pem");

@@ -6,7 +6,6 @@ use super::{
     printed::{Running, addresses, paste},
     refused, run,
 };
-use crate::harness::cluster::Slot;
 
 /// Returns the help of a command and of all below it.
 fn pages(path: &[&str]) -> Vec<String> {
@@ -36,7 +35,6 @@ fn each_page_starts_with_examples_and_fits_two_screens() {
 
 #[tokio::test]
 async fn the_examples_work() {
-    let _slot = Slot::shared();
     let shared = tempfile::tempdir().expect("temporary directory");
     let (shared, path) = (shared.path(), shared.path().display());
     paste(shared, "raftnoded ca new ca.pem");

@@ -22,7 +22,7 @@ use rustix::{
 };
 
 use crate::harness::cluster::{
-    Cluster, Direct, Raftctl, Run, Slot, client_of, daemon, finish, free_port, wait_for,
+    Cluster, Direct, Raftctl, Run, client_of, daemon, finish, free_port, wait_for,
 };
 
 /// Runs `raftnoded` until it exits.
@@ -247,7 +247,6 @@ impl Drop for Killed {
 
 #[tokio::test]
 async fn without_settings_it_starts_a_single_member_and_prints_the_next_command() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let output = home.path().join("stdout");
     // The default ports may be in use on this machine.

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::printed::{Running, addresses, after, paste, shell};
-use crate::harness::cluster::{Cluster, Slot, finish, wait_for};
+use crate::harness::cluster::{Cluster, finish, wait_for};
 
 /// Returns a loopback address that only one test uses. So the default ports are free there, and those after them.
 fn own_host(test: u8) -> Ipv4Addr {
@@ -36,7 +36,6 @@ async fn await_voters(home: &Path, raftctl: &str, count: usize) {
 
 #[tokio::test]
 async fn a_second_node_learns_all_its_options_from_one_start() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let (home, host) = (home.path(), own_host(1));
     let first = Running::start(home, &format!("raftnoded --name n1 --listen {host}:7420"));
@@ -78,7 +77,6 @@ async fn a_second_node_learns_all_its_options_from_one_start() {
 
 #[tokio::test]
 async fn a_restart_waits_for_its_predecessor() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let (home, host) = (home.path(), own_host(2));
     let line = format!("raftnoded --name n1 --listen {host}:7420");
@@ -120,7 +118,6 @@ async fn the_printed_commands_grow_and_repair_a_closed_cluster() {
 
 /// No variable names the cluster, so each hint must repeat the options of `raftctl`.
 async fn grow_and_repair(options: &str, raftctl: &str) {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let home = home.path();
     paste(home, "raftnoded ca new ca.pem");
@@ -160,7 +157,6 @@ async fn grow_and_repair(options: &str, raftctl: &str) {
 
 #[tokio::test]
 async fn a_waiting_node_prints_the_command_that_adds_it() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let (home, host) = (home.path(), own_host(5));
     let first = Running::start(home, &format!("raftnoded --name n1 --listen {host}:7420"));

@@ -6,7 +6,7 @@ use super::{
     printed::{Running, shell},
     refused, run,
 };
-use crate::harness::cluster::{Raftctl, Slot, finish, free_port};
+use crate::harness::cluster::{Raftctl, finish, free_port};
 
 /// Returns a free address whose port for members is free, too.
 fn free_address() -> String {
@@ -20,7 +20,6 @@ fn free_address() -> String {
 
 /// Forms a cluster of three on one machine, and restarts it. Each member gets `more(index)`.
 async fn forms_a_cluster(more: fn(usize) -> String) {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let addresses = [(); 3].map(|()| free_address());
     let start = |index: usize| {

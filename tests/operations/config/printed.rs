@@ -9,7 +9,7 @@ use std::{
 use tempfile::NamedTempFile;
 
 use super::Killed;
-use crate::harness::cluster::{Slot, finish, free_port, program, wait_for};
+use crate::harness::cluster::{finish, free_port, program, wait_for};
 
 /// Returns a shell that runs one command in a home directory.
 pub(super) fn shell(home: &Path, line: &str) -> Command {
@@ -95,7 +95,6 @@ impl Drop for Running {
 
 #[tokio::test]
 async fn a_closed_cluster_is_created_and_restored() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let home = home.path();
     let created = paste(home, "raftnoded ca new 'my ca.pem'");
@@ -142,7 +141,6 @@ async fn a_closed_cluster_is_created_and_restored() {
 
 #[tokio::test]
 async fn a_recovered_member_has_its_addresses_and_settings() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let (home, addresses) = (home.path(), addresses());
     let first = format!("raftnoded --data-dir 'my data' --name=-n {addresses} --heartbeat 50ms");
@@ -165,7 +163,6 @@ async fn a_recovered_member_has_its_addresses_and_settings() {
 
 #[tokio::test]
 async fn a_first_start_without_settings_has_those_of_init_or_restore() {
-    let _slot = Slot::shared();
     let home = tempfile::tempdir().expect("temporary directory");
     let (home, addresses) = (home.path(), addresses());
     let endpoint = addresses.split(' ').nth(1).expect("address");

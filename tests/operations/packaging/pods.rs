@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf, process::Stdio};
 use tempfile::TempDir;
 
 use super::{Server, shipped};
-use crate::harness::cluster::{Raftctl, Run, Slot, daemon, finish, free_port, wait_for};
+use crate::harness::cluster::{Raftctl, Run, daemon, finish, free_port, wait_for};
 
 const PORTS: [u16; 3] = [7420, 7421, 7422];
 
@@ -96,7 +96,6 @@ impl StatefulSet {
 
 #[tokio::test]
 async fn one_template_replaces_a_volume_grows_shrinks_and_restores_a_backup() {
-    let _slot = Slot::shared();
     let mut set = StatefulSet {
         pods: BTreeMap::new(),
         ports: [PORTS; 5].map(|it| it.map(|_| free_port())),

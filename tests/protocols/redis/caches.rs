@@ -136,6 +136,7 @@ async fn an_inspection_is_no_use() {
 }
 
 #[tokio::test]
+#[ignore = "test-load: heavy load"]
 async fn other_namespaces_take_the_memory_of_a_cache() {
     const SIZE: usize = 10_000;
     let cluster = Cluster::start(&["--max-memory", "16MiB"]).await;

@@ -174,7 +174,7 @@ async fn a_transaction_empties_a_large_buffer_while_its_producer_runs() {
 }
 
 #[tokio::test]
-#[ignore = "test-all: heavy load"]
+#[ignore = "test-load: heavy load"]
 async fn stalled_readers_of_a_large_list_do_not_end_a_member() {
     const MEMORY: u64 = 4 << 30;
     let mut cluster = Cluster::prepare(1, &[]);
