@@ -137,7 +137,7 @@ impl Churn {
 
 /// `RAFTNODE_CHANGES` sets the number of changes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s21_members_come_and_go() {
     let plan = Plan::new("rocksdb");
     let mut cluster = plan.prepare();

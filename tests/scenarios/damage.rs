@@ -352,7 +352,7 @@ async fn replace(damaged: &mut Damaged) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s10_files_are_damaged() {
     let mut member = Damaged::new("rocksdb").await;
     damage_log(&mut member).await;

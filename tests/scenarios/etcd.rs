@@ -10,7 +10,7 @@ const CALLS: usize = 300;
 /// Kills, pauses and isolates the leader. Registers stay linearizable over gRPC, and mirrors stay
 /// equal to the lists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s19_etcd_clients_meet_faults() {
     let mut plan = Plan::new("rocksdb").with_fast_elections();
     plan.links = true;

@@ -218,7 +218,7 @@ pub(super) async fn cause_faults(cluster: &mut Cluster, progress: impl AsyncFn(&
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-#[ignore = "test-all: a fault scenario"]
+#[ignore = "test-load: a long fault scenario"]
 async fn s17_numbers_move_between_lists() {
     let mut cluster = Cluster::start(&Plan::new("rocksdb").with_fast_elections().arguments()).await;
     let running = Running(Arc::new(AtomicBool::new(true)));
