@@ -1,4 +1,4 @@
-use rcgen::{GeneralSubtree, NameConstraints};
+use rcgen::{CustomExtension, GeneralSubtree, NameConstraints};
 
 use super::*;
 
@@ -72,6 +72,25 @@ fn a_file_that_cannot_work_is_refused_with_the_reason() {
         let error = accept(text).err().unwrap();
         assert!(error.contains(reason), "{reason}: {error}");
     }
+}
+
+#[test]
+fn a_path_length_may_have_more_than_32_bits() {
+    let constraints = yasna::construct_der(|der| {
+        der.write_sequence(|fields| {
+            fields.next().write_bool(true);
+            fields.next().write_u64(1 << 32);
+        });
+    });
+    let (key, certificate) = operator(|params| {
+        params.is_ca = IsCa::NoCa;
+        params.custom_extensions = vec![CustomExtension::from_oid_content(
+            &[2, 5, 29, 19],
+            constraints,
+        )];
+    });
+
+    assert_eq!(accept(key + &certificate).err(), None);
 }
 
 #[test]

@@ -57,18 +57,24 @@ impl Parsed {
 }
 
 /// Checks the extensions of a CA. A certificate that lists no usages allows all.
+///
+/// An extension that the parser cannot read proves nothing. Clients may accept it, as they do a huge path length.
 fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), &'static str> {
-    if !certificate.is_ca() {
+    if let Ok(constraints) = certificate.basic_constraints()
+        && !constraints.is_some_and(|constraints| constraints.value.ca)
+    {
         return Err("its certificate is not that of a CA: basicConstraints lacks CA:TRUE");
     }
 
-    let usage = certificate.key_usage();
-    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign())) {
+    if let Ok(Some(usage)) = certificate.key_usage()
+        && !usage.value.key_cert_sign()
+    {
         return Err("the keyUsage of its certificate lacks keyCertSign");
     }
 
-    let usage = certificate.extended_key_usage();
-    if !usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.server_auth)) {
+    if let Ok(Some(usage)) = certificate.extended_key_usage()
+        && !usage.value.server_auth
+    {
         return Err("the extendedKeyUsage of its certificate lacks serverAuth");
     }
     Ok(())
