@@ -25,7 +25,7 @@ pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>)
         {
             add(
                 "ca",
-                "this member has another CA in tls/ca.key",
+                "this member already has a CA in tls/ca.key",
                 "to change the CA, replace that file",
             );
         }
