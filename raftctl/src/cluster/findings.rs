@@ -131,9 +131,23 @@ impl Survey {
         }
     }
 
+    /// Names the voters with a release that this program cannot talk to, if they are a majority. They need no other
+    /// member, so they may still accept writes.
+    pub(crate) fn outdated_majority(&self) -> Option<String> {
+        let voters = self.membership().filter(|seen| seen.member.voter);
+        let outdated = voters.filter(|seen| seen.is_incompatible());
+        let names = Vec::from_iter(outdated.map(|seen| label(&seen.member)));
+        (names.len() >= self.quorum()).then(|| names.join(", "))
+    }
+
     fn outages(&self) -> Vec<Problem> {
         if self.voters == 0 {
             return vec![self.no_cluster()];
+        }
+        if let Some(names) = self.outdated_majority() {
+            let message = format!("most voters run an old release: {names}");
+            let remedy = "stop them all, and start them with the current release";
+            return vec![Problem::new(ProblemCode::NoQuorum, message).with_remedy(remedy)];
         }
 
         let down = self.membership().filter(|seen| !seen.is_up());

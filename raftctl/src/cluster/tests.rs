@@ -363,6 +363,33 @@ fn a_node_of_another_cluster_at_the_address_of_a_member_is_named() {
 }
 
 #[test]
+fn a_majority_of_an_old_release_is_not_called_down() {
+    let with_outdated = |outdated: &[u64]| {
+        let reply = |status: MemberStatus| {
+            let message = "too old".to_owned();
+            let refusal = NoReport::Failed(Error::Incompatible { message });
+            match outdated.contains(&status.id) {
+                true => (status.client_address, Err(refusal)),
+                false => (status.client_address.clone(), Ok(status)),
+            }
+        };
+        let replies = all_well().into_iter().map(reply).collect();
+        assemble_after(None, replies, Duration::ZERO).unwrap()
+    };
+    assert_eq!(with_outdated(&[3]).outdated_majority(), None);
+
+    let survey = with_outdated(&[1, 2]);
+    let problems = survey.problems().map(|finding| finding.problem);
+    let outages = problems.filter(|problem| problem.severity == Severity::Outage);
+    assert_eq!(
+        Vec::from_iter(outages.map(|outage| outage.sentence())),
+        [
+            "most voters run an old release: n1, n2; stop them all, and start them with the current release"
+        ]
+    );
+}
+
+#[test]
 fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
     let mut replies: Vec<Reply> = vec![("localhost:7422".to_owned(), Ok(all_well().remove(0)))];
     replies.extend(

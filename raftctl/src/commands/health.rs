@@ -188,6 +188,9 @@ fn health_text(cluster: &Survey, color: bool) -> String {
                 tolerance(cluster.counts().tolerates)
             )
         }
+        Severity::Outage if cluster.outdated_majority().is_some() => {
+            "only the members of an old release may accept writes".to_owned()
+        }
         Severity::Outage => "writes fail".to_owned(),
     };
 
