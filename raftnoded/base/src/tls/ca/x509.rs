@@ -9,7 +9,10 @@ use common::{
 };
 use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::CertificateDer;
-use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
+use x509_parser::{
+    oid_registry::OID_X509_EXT_BASIC_CONSTRAINTS,
+    prelude::{FromDer, ParsedExtension, X509Certificate},
+};
 use yasna::{construct_der, parse_der};
 
 /// The position of the issuer among the signed fields of version 3.
@@ -60,9 +63,11 @@ impl Parsed {
 ///
 /// An extension that the parser cannot read proves nothing. Clients may accept it, as they do a huge path length.
 fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), &'static str> {
-    if let Ok(constraints) = certificate.basic_constraints()
-        && !constraints.is_some_and(|constraints| constraints.value.ca)
-    {
+    // `basic_constraints` does not tell a missing extension from an unreadable one.
+    let constraints = certificate.get_extension_unique(&OID_X509_EXT_BASIC_CONSTRAINTS);
+    let is_unreadable =
+        matches!(constraints, Ok(Some(found)) if found.parsed_extension().error().is_some());
+    if !is_unreadable && !certificate.is_ca() {
         return Err("its certificate is not that of a CA: basicConstraints lacks CA:TRUE");
     }
 
