@@ -1,4 +1,4 @@
-//! Steps with files that many layers take. All of them block.
+//! Blocking file operations that several layers share.
 
 use std::{fs, io, path::Path};
 
@@ -7,7 +7,7 @@ pub fn sync(path: &Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
 
-/// Removes a file or a directory, if it exists. Of a link, it removes only the link.
+/// Removes a file or a directory, if it exists. It does not follow a symbolic link.
 pub fn remove(path: &Path) -> io::Result<()> {
     ignore_missing(match path.is_dir() {
         true => fs::remove_dir_all(path),

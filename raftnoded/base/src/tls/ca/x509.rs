@@ -61,7 +61,7 @@ impl Parsed {
 
 /// Checks the extensions of a CA. A certificate that lists no usages allows all.
 ///
-/// An extension that the parser cannot read proves nothing. Clients may accept it, as they do a huge path length.
+/// It ignores extensions that the parser cannot read, such as a path length above 32 bits. Clients may accept those.
 fn may_sign(certificate: &X509Certificate<'_>) -> Result<(), &'static str> {
     // `basic_constraints` does not tell a missing extension from an unreadable one.
     let constraints = certificate.get_extension_unique(&OID_X509_EXT_BASIC_CONSTRAINTS);

@@ -493,7 +493,7 @@ impl DecodedEntry {
     }
 }
 
-/// What is left to do after a batch was written to the engine.
+/// The results of a batch that was written to the engine.
 struct Done {
     /// One reply for each entry, in order.
     replies: Vec<Reply>,
