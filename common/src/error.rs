@@ -230,8 +230,8 @@ pub enum Error {
         /// The current revision.
         newest: Revision,
     },
-    /// A past value was purged, or belongs to a sketch.
-    #[error("the value that revision {revision} gave to {} in namespace {namespace:?} is not kept: it was purged, or is a sketch or a collection", .key.escape_ascii())]
+    /// A past value was purged, belongs to a sketch, or has moved to a key that the user may not read.
+    #[error("the value that revision {revision} gave to {} in namespace {namespace:?} is not kept: it was purged, has moved to a key that you may not read, or is a sketch or a collection", .key.escape_ascii())]
     ValueNotKept {
         /// The namespace.
         namespace: String,
@@ -307,6 +307,16 @@ pub enum Error {
     NotErased {
         /// Which members, and why.
         reason: String,
+    },
+    /// A collection has lost elements several times, and the undo does not say which loss it means. Nothing was changed.
+    #[error("{}; nothing was changed", self.cause())]
+    UndoAmbiguous {
+        /// The namespace.
+        namespace: String,
+        /// The key.
+        key: Bytes,
+        /// The latest revisions that have removed elements, each with the number that its undo would restore.
+        candidates: Vec<(Revision, u64)>,
     },
 }
 
@@ -473,6 +483,22 @@ impl Error {
                 "revision {undone} cannot be undone, because revision {later} changed {} in namespace {namespace:?} again",
                 key.escape_ascii()
             ),
+            Self::UndoAmbiguous {
+                namespace,
+                key,
+                candidates,
+            } => {
+                let described = candidates.iter().map(|(revision, length)| match length {
+                    0 => format!("{revision} (not kept)"),
+                    1 => format!("{revision} (1 element)"),
+                    _ => format!("{revision} ({length} elements)"),
+                });
+                format!(
+                    "{} in namespace {namespace:?} has lost elements more than once, so name one of these revisions: {}",
+                    key.escape_ascii(),
+                    Vec::from_iter(described).join(", ")
+                )
+            }
             Self::ChangeNotFound {
                 namespace,
                 revision,
@@ -536,7 +562,9 @@ impl Error {
             Self::RevisionUnavailable { .. }
             | Self::ValueNotKept { .. }
             | Self::TimeUnknown { .. } => ErrorCode::Compacted,
-            Self::UndoConflict { .. } | Self::PreviewOutdated { .. } => ErrorCode::UndoConflict,
+            Self::UndoConflict { .. }
+            | Self::UndoAmbiguous { .. }
+            | Self::PreviewOutdated { .. } => ErrorCode::UndoConflict,
             Self::ChangeNotFound { .. } => ErrorCode::ChangeNotFound,
             // Do not use `OutcomeUnknown` here, because that code invites retries until the tag is forgotten.
             Self::ReplyErased { .. } => ErrorCode::Compacted,

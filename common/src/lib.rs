@@ -41,6 +41,8 @@
 
 pub mod client;
 mod error;
+#[doc(hidden)]
+pub mod glob;
 #[cfg(feature = "json")]
 pub mod json;
 #[doc(hidden)]

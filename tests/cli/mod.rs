@@ -32,6 +32,7 @@ mod supervision;
 mod terminal;
 mod tui;
 mod undo;
+mod undo_scope;
 mod value_types;
 mod views;
 

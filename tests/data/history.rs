@@ -85,7 +85,7 @@ async fn a_follower_serves_past_reads_changes_undo_and_purge() {
 
     let undo = |revision| Undo {
         namespace: "default".to_owned(),
-        target: WatchTarget::Key("k".into()),
+        target: WatchTarget::Key("k".into()).into(),
         revision,
     };
     let plan = read(HistoryQuery::PlanUndo(undo(None))).await;
@@ -106,7 +106,7 @@ async fn a_follower_serves_past_reads_changes_undo_and_purge() {
 
     let list = ListChanges {
         namespace: "default".to_owned(),
-        target: WatchTarget::Key("k".into()),
+        target: WatchTarget::Key("k".into()).into(),
         revision: None,
         only_deleted: false,
         with_values: true,

@@ -1,5 +1,6 @@
 //! Keys, namespaces and the operations on them.
 
+mod actions;
 mod budgets;
 mod bulk;
 #[cfg(feature = "simulation")]

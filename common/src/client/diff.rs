@@ -7,7 +7,7 @@ use super::{Client, Namespace, request::all_pages};
 use crate::{
     error::Error,
     protocol::Diff,
-    types::{Consistency, DiffPage, Difference, Moment, WatchTarget},
+    types::{ChangeSelection, Consistency, DiffPage, Difference, Moment, WatchTarget},
 };
 
 impl Namespace {
@@ -17,13 +17,17 @@ impl Namespace {
         self.diff_of(WatchTarget::Prefix(prefix.into()), from)
     }
 
-    /// Compares a key or a prefix with a past state. See [`diff`](Self::diff).
-    pub fn diff_of(&self, target: WatchTarget, from: impl Into<Moment>) -> DiffRequest {
+    /// Lists what the selected changes since a moment have done. See [`diff`](Self::diff).
+    pub fn diff_of(
+        &self,
+        target: impl Into<ChangeSelection>,
+        from: impl Into<Moment>,
+    ) -> DiffRequest {
         DiffRequest {
             client: self.client.clone(),
             query: Diff {
                 namespace: self.name.clone(),
-                target,
+                target: target.into(),
                 from: from.into(),
                 to: None,
                 with_values: false,

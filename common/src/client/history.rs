@@ -10,8 +10,8 @@ use crate::{
     error::Error,
     protocol::{Description, ListChanges, PurgeHistory, SetHistory},
     types::{
-        Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
-        WatchTarget,
+        Change, ChangeSelection, Consistency, HistoryInfo, HistoryPage, Moment, PastChange,
+        ReadQuery, Revision, WatchTarget,
     },
 };
 
@@ -22,8 +22,8 @@ impl Namespace {
         HistoryRequest::new(self, WatchTarget::Prefix(prefix.into()))
     }
 
-    /// Lists the changes of a key or a prefix. See [`history`](Self::history).
-    pub fn history_of(&self, target: WatchTarget) -> HistoryRequest {
+    /// Lists the selected changes. See [`history`](Self::history).
+    pub fn history_of(&self, target: impl Into<ChangeSelection>) -> HistoryRequest {
         HistoryRequest::new(self, target)
     }
 
@@ -144,12 +144,12 @@ pub struct HistoryRequest {
 }
 
 impl HistoryRequest {
-    fn new(space: &Namespace, target: WatchTarget) -> Self {
+    fn new(space: &Namespace, target: impl Into<ChangeSelection>) -> Self {
         Self {
             client: space.client.clone(),
             query: ListChanges {
                 namespace: space.name.clone(),
-                target,
+                target: target.into(),
                 revision: None,
                 only_deleted: false,
                 with_values: false,

@@ -10,8 +10,8 @@ use crate::{
     error::Error,
     protocol::{FindJob, JobOutcome, Newer, Outcome, PreviewDelete, Revert, Reverted},
     types::{
-        Consistency::Linearizable, Delete, DeletePrefix, DeletePreview, LargeChange, Moment,
-        Revision, UndoNote, UndoPreview, UndoReply, WatchTarget,
+        ChangeSelection, Consistency::Linearizable, Delete, DeletePrefix, DeletePreview,
+        LargeChange, Moment, Revision, UndoNote, UndoPreview, UndoReply, WatchTarget,
     },
 };
 
@@ -29,8 +29,8 @@ impl Namespace {
         UndoRequest::new(self, WatchTarget::Prefix(prefix.into()))
     }
 
-    /// Reverts the latest change of a key or a prefix. See [`undo`](Self::undo).
-    pub fn undo_of(&self, target: WatchTarget) -> UndoRequest {
+    /// Reverts the revisions that a selection names, or else the latest one with a selected change.
+    pub fn undo_of(&self, target: impl Into<ChangeSelection>) -> UndoRequest {
         UndoRequest::new(self, target)
     }
 
@@ -94,7 +94,7 @@ impl Client {
 /// An undo that is sent when it is awaited. It is a new revision, so it can be undone.
 ///
 /// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change.
-/// [`keep_newer`](Self::keep_newer) skips such keys instead. Only [`to`](Self::to) discards later changes.
+/// [`keep_newer`](Self::keep_newer) skips such keys instead. It never discards a change that is not selected.
 ///
 /// A large undo may take longer than the timeout of the client, as long as the cluster answers.
 ///
@@ -117,12 +117,12 @@ pub struct UndoRequest {
 }
 
 impl UndoRequest {
-    fn new(space: &Namespace, target: WatchTarget) -> Self {
+    fn new(space: &Namespace, target: impl Into<ChangeSelection>) -> Self {
         Self {
             client: space.client.clone(),
             revert: Revert {
                 namespace: space.name.clone(),
-                target,
+                target: target.into(),
                 changes: Reverted::Latest,
                 unchanged_since: None,
             },
@@ -137,7 +137,7 @@ impl UndoRequest {
         self
     }
 
-    /// Reverts all changes after a moment instead of the latest one. It succeeds also if there are none.
+    /// Reverts all selected changes after a moment instead of the latest one. It succeeds also if there are none.
     pub fn to(mut self, moment: impl Into<Moment>) -> Self {
         self.revert.changes = Reverted::After(moment.into());
         self
@@ -146,8 +146,8 @@ impl UndoRequest {
     /// Restores what it can, and skips the keys that have changed since the [`revision`](Self::revision). With
     /// [`to`](Self::to), it only brings back the keys that are missing now.
     ///
-    /// With neither, the undo of one key passes over the changes of a collection's elements, which no undo reverts, and
-    /// over earlier undos that restored it. It reverts the latest delete of a collection instead.
+    /// With neither, the undo of one key passes over pushes and pops, and reverts the delete of its collection. It fails
+    /// with [`Error::UndoAmbiguous`] if the collection has lost elements more than once.
     pub fn keep_newer(mut self) -> Self {
         self.newer = self.newer.or(Some(Newer::Keep));
         self
@@ -177,33 +177,46 @@ impl UndoRequest {
     /// # Errors
     /// Those that the undo would have.
     pub async fn preview(&self) -> Result<UndoPreview, Error> {
-        let mut preview = self.ask_preview().await?;
-        let Some((earlier, note)) = self.earlier_delete(&preview) else {
-            // Repeating the request must not take the restored elements out again.
-            if self.seeks_delete() && preview.removes_restored() {
-                let namespace = self.revert.namespace.clone();
-                return Err(Error::ChangeNotFound {
-                    namespace,
-                    revision: None,
-                });
-            }
-            return Ok(preview);
-        };
-
-        let mut of_delete = earlier.ask_preview().await?;
-        of_delete.notes.retain(|other| *other != note);
-
-        // The undo of a whole revision does not restore a collection that the same revision has created.
-        if of_delete.effects.restored + of_delete.effects.skipped == 0
-            && !preview.removes_restored()
-        {
-            preview.notes.retain(|other| *other != note);
-            return Ok(preview);
+        let latest = self.ask_preview().await?;
+        if !self.seeks_delete() {
+            return Ok(latest);
         }
 
-        // The note tells the caller that this is no longer the latest change.
-        of_delete.notes.push(note);
-        Ok(of_delete)
+        // The latest change stands if it can be reverted, unless it is itself one of the losses.
+        let effects = &latest.effects;
+        let has_effect = effects.restored + effects.deleted > 0 && !latest.removes_restored();
+        if has_effect && !latest.is_of_delete() {
+            return Ok(latest);
+        }
+
+        let namespace = self.revert.namespace.clone();
+        let losses = latest
+            .notes
+            .iter()
+            .filter_map(|note| Some((note.delete()?, note)));
+        match Vec::from_iter(losses)[..] {
+            // Repeating the request must not take the restored elements out again.
+            [] if latest.removes_restored() => Err(Error::ChangeNotFound {
+                namespace,
+                revision: None,
+            }),
+            [] => Ok(latest),
+            [(revision, note)] => {
+                // The note tells the caller that this is no longer the latest change.
+                let mut of_delete = self.clone().revision(revision).ask_preview().await?;
+                of_delete.notes.retain(|other| other != note);
+                of_delete.notes.push(note.clone());
+                Ok(of_delete)
+            }
+            ref several => Err(Error::UndoAmbiguous {
+                namespace,
+                key: self.revert.target.keys.prefix().clone(),
+                candidates: Vec::from_iter(several.iter().map(|&(revision, note)| match note {
+                    UndoNote::Deleted { length, .. } => (revision, *length),
+                    _ => (revision, 0),
+                })),
+            }),
+        }
     }
 
     async fn ask_preview(&self) -> Result<UndoPreview, Error> {
@@ -215,22 +228,8 @@ impl UndoRequest {
     pub fn seeks_delete(&self) -> bool {
         self.newer.is_some()
             && self.revert.changes == Reverted::Latest
-            && matches!(self.revert.target, WatchTarget::Key(_))
-    }
-
-    /// Returns the undo of the delete that this one stands for, and the note of its preview that names it.
-    fn earlier_delete(&self, preview: &UndoPreview) -> Option<(Self, UndoNote)> {
-        if !self.seeks_delete() {
-            return None;
-        }
-        let effects = &preview.effects;
-        let has_effect = effects.restored + effects.deleted > 0 && !preview.removes_restored();
-
-        preview.notes.iter().find_map(|note| {
-            let deleted = note.delete()?;
-            let is_meant = !has_effect || deleted == effects.undone;
-            is_meant.then(|| (self.clone().revision(deleted), note.clone()))
-        })
+            && self.revert.target.revisions.is_empty()
+            && matches!(self.revert.target.keys, WatchTarget::Key(_))
     }
 
     /// Names the revision of the delete, if the undo stands for one. A busy queue would outdate anything else.
@@ -248,6 +247,12 @@ impl UndoRequest {
     fn payload(&self) -> Revert {
         let mut revert = self.revert.clone();
         if let Some(newer) = self.newer {
+            // Only a moment or a revision can have a rule for newer keys. This moment leaves the selection as it is.
+            if let (Reverted::Latest, Some(first)) =
+                (revert.changes, revert.target.revisions.first())
+            {
+                revert.changes = Reverted::After(first.start().saturating_sub(1).into());
+            }
             revert.changes = revert.changes.beside(newer);
         }
         revert

@@ -235,7 +235,7 @@ pub enum Note<'a> {
         key: Key<'a>,
     },
 
-    /// A collection of a key was deleted, and the history has dropped its elements. No undo restores it.
+    /// A collection has lost elements that the history does not keep. No undo restores them.
     Dropped {
         /// The key.
         #[serde(flatten)]
@@ -469,6 +469,9 @@ pub struct HistoryFailure<'a> {
     /// The revision that changed the key again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub later: Option<Id>,
+    /// The revisions that have deleted a collection, if the undo must name one. The latest one is first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub candidates: Vec<Id>,
 }
 
 impl<'a> HistoryFailure<'a> {
@@ -499,6 +502,13 @@ impl<'a> HistoryFailure<'a> {
                 failure.key = Some(Key::new(key));
                 failure.revision = Some(Id(*undone));
                 failure.later = Some(Id(*later));
+            }
+            Error::UndoAmbiguous {
+                key, candidates, ..
+            } => {
+                failure.key = Some(Key::new(key));
+                let kept = candidates.iter().filter(|(_, length)| *length > 0);
+                failure.candidates = kept.map(|(revision, _)| Id(*revision)).collect();
             }
             Error::PreviewOutdated { key, later, .. } => {
                 failure.key = Some(Key::new(key));

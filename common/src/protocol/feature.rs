@@ -22,6 +22,12 @@ impl Since {
         level: BASE_LEVEL,
     };
 
+    /// What release 0.7 adds.
+    pub const RELEASE_7: Self = Self {
+        protocol: 14,
+        level: 6,
+    };
+
     /// Returns the first version and level that have both `self` and `other`.
     #[must_use]
     pub fn and(self, other: Self) -> Self {

@@ -115,12 +115,12 @@ impl HistoryQuery {
     pub fn since(&self) -> Since {
         match self {
             Self::At(_, query) => query.since(),
-            Self::Changes(_)
-            | Self::PlanUndo(_)
-            | Self::Describe(_)
-            | Self::PreviewUndo(_)
+            Self::Changes(ListChanges { target, .. })
+            | Self::PlanUndo(Undo { target, .. })
+            | Self::PreviewUndo(Revert { target, .. })
+            | Self::Diff(Diff { target, .. }) => target.since(),
+            Self::Describe(_)
             | Self::PreviewDelete(_)
-            | Self::Diff(_)
             | Self::FindJob(_)
             | Self::JobOutcome(_)
             | Self::Scrub(_) => Since::BASE,
@@ -161,7 +161,7 @@ impl Payload<HistoryQuery> for (Moment, Query) {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListChanges {
     pub namespace: String,
-    pub target: WatchTarget,
+    pub target: ChangeSelection,
     /// List only the changes of this revision.
     pub revision: Option<Revision>,
     /// List only deletes and expiries of keys that do not exist now.
@@ -176,7 +176,7 @@ pub struct ListChanges {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undo {
     pub namespace: String,
-    pub target: WatchTarget,
+    pub target: ChangeSelection,
     /// `None` for the latest revision that changed one of the keys.
     pub revision: Option<Revision>,
 }
@@ -185,7 +185,7 @@ pub struct Undo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revert {
     pub namespace: String,
-    pub target: WatchTarget,
+    pub target: ChangeSelection,
     pub changes: Reverted,
     /// Fail if one of the keys was written or deleted after this revision.
     pub unchanged_since: Option<Revision>,
@@ -194,7 +194,7 @@ pub struct Revert {
 /// The changes that an undo reverts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reverted {
-    /// The latest change of a key, or the latest revision that changed a key with the prefix.
+    /// The revisions that the selection names, or else the latest one with a selected change.
     Latest,
     Revision(Revision),
     After(Moment),
@@ -272,7 +272,7 @@ pub enum PreviewDelete {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diff {
     pub namespace: String,
-    pub target: WatchTarget,
+    pub target: ChangeSelection,
     pub from: Moment,
     /// `None` for the current state.
     pub to: Option<Moment>,

@@ -3,8 +3,50 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Step, StepResult, TypedPut};
+use super::{Command, Step, StepResult, TypedPut};
 use crate::types::{KeyName, Run, Touch};
+
+/// A run whose steps belong to several actions. An action is one command of one client.
+///
+/// Each action gets its own revision, so that an undo can revert it alone. The reply has the first revision. The run
+/// may end after any action, and the caller then sends the other steps again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Actions {
+    /// The steps of all actions. It has no comparisons, and [`Run::all_or_none`] applies to each action by itself.
+    pub run: Run,
+    /// The number of steps in each action.
+    pub lengths: Vec<u32>,
+}
+
+impl Actions {
+    /// Returns the steps of each action. The leader may have removed the last steps, and so the last actions.
+    pub fn each(&self) -> impl Iterator<Item = &[Step]> {
+        let mut rest = &self.run.steps[..];
+        self.lengths.iter().map_while(move |length| {
+            let action;
+            (action, rest) = rest.split_at(rest.len().min(*length as usize));
+            (!action.is_empty()).then_some(action)
+        })
+    }
+}
+
+impl Command {
+    /// Returns the steps of a command that has any.
+    pub fn as_run(&self) -> Option<&Run> {
+        let (Self::Run(run) | Self::Actions(Actions { run, .. })) = self else {
+            return None;
+        };
+        Some(run)
+    }
+
+    /// Like [`as_run`](Self::as_run), to change the steps.
+    pub fn as_run_mut(&mut self) -> Option<&mut Run> {
+        let (Self::Run(run) | Self::Actions(Actions { run, .. })) = self else {
+            return None;
+        };
+        Some(run)
+    }
+}
 
 /// Gives a key another name, in any namespace. It keeps its contents and its expiry, and replaces the key with the new
 /// name. The step is rejected if the key is missing or has a lease.

@@ -20,10 +20,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog, Configure,
-    Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault, HasLargeHashes,
-    ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads, OnCollection,
-    PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
+    Actions, AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog,
+    Configure, Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
+    HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
+    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
@@ -78,7 +78,7 @@ requests! {
         /// Raises the feature level of the cluster. A lower level changes nothing.
         RaiseLevel(FeatureLevel)                   -> Level(FeatureLevel),          Idempotent, since_level(*it);
         /// Reverts a revision.
-        Undo(Undo)                                 -> Undone(Box<UndoReply>),       NeedsTag;
+        Undo(Undo)                                 -> Undone(Box<UndoReply>),       NeedsTag, it.target.since();
         /// Changes the limits of a history.
         SetHistory(SetHistory)                     -> History(Option<HistoryInfo>), NeedsTag;
         /// Erases past values.
@@ -86,7 +86,7 @@ requests! {
         /// Decides whether large hashes become collections.
         SetLargeHashes(SetLargeHashes)             -> Done,                         NeedsTag;
         /// Reverts changes, with more options than `Undo`.
-        Revert(Revert)                             -> Undone(Box<UndoReply>),       NeedsTag;
+        Revert(Revert)                             -> Undone(Box<UndoReply>),       NeedsTag, it.target.since();
         /// Removes erased values from the files of all members.
         Scrub(Scrub)                               -> Purged(Revision),             Idempotent;
         /// Stores a value with its type.
@@ -111,6 +111,8 @@ requests! {
         ChangeKeptLog(Box<ChangeKeptLog>)          -> Schedule(Box<Schedule>),      NeedsTag;
         /// Notes what a schedule has put into its storage.
         SetInventory(Box<SetInventory>)            -> Done,                         NeedsTag;
+        /// Runs the commands of Redis clients in order, each at its own revision.
+        Actions(Actions)                           -> Ran(RunReply),                NeedsTag, Since::RELEASE_7.and(since_steps(&it.run.steps));
     }
 }
 

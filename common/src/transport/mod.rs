@@ -59,7 +59,7 @@ pub use socket::{
 pub const PROTOCOL_VERSION: u32 = 13;
 
 /// The highest version that [`Client`](crate::Client) and the members of this release speak.
-pub const LATEST_PROTOCOL: u32 = 13;
+pub const LATEST_PROTOCOL: u32 = 14;
 
 /// The maximum timeout of a request.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);

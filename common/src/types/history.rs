@@ -175,7 +175,7 @@ pub enum UndoEffect {
     /// The key is skipped, because the history lacks its previous contents, or because it has a collection now that the
     /// undo must not remove.
     SkipNotKept,
-    /// The key is skipped, because it has or had a lease that still lives. It may be a lock.
+    /// The key is skipped, because it is or was a lock: it has a lease, or a client has claimed it until it expires.
     SkipLock,
     /// The key is skipped, because it has changed again. See [`keep_newer`](crate::client::UndoRequest::keep_newer).
     SkipNewer,

@@ -15,6 +15,7 @@ mod problem;
 mod query;
 mod rejection;
 mod scrub;
+mod selection;
 mod support;
 mod undo_notes;
 mod value_type;
@@ -53,6 +54,7 @@ pub use preview::*;
 pub use problem::{Problem, ProblemCode, Severity};
 pub use query::*;
 pub use scrub::ScrubStatus;
+pub use selection::{ChangeSelection, draft_of, is_draft, parse_revisions};
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};
 pub use undo_notes::*;
 pub use value_type::ValueType;
@@ -86,6 +88,9 @@ pub const MAX_NAMESPACE_NAME_BYTES: usize = 64;
 
 /// The default of the server's `--max-value-bytes`.
 pub const DEFAULT_MAX_VALUE_BYTES: usize = 1024 * 1024;
+
+/// The maximum size of a value that an undo takes for a lock, if its key has no lease.
+pub const MAX_LOCK_VALUE_BYTES: usize = 1024;
 
 /// The size of the blocks of a [`BloomFilter`].
 pub const BLOOM_BLOCK_BYTES: usize = 1024;

@@ -9,7 +9,7 @@ use super::{Revision, UndoEffect};
 pub const MAX_NOTED_SKIPS: usize = 10_000;
 
 /// A key with its namespace.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyName {
     /// The namespace.
     pub namespace: String,
@@ -100,13 +100,13 @@ pub enum UndoNote {
         effect: UndoEffect,
     },
 
-    /// The undo restores a merge that was reverted, and is no list. Its newer elements then come back a second time.
+    /// The undo repeats a merge, so some elements come back a second time. Only a member of 0.6 says so.
     Repeats {
         /// The key.
         key: Bytes,
     },
 
-    /// A collection of a key was deleted, and the history has dropped its elements. No undo restores it.
+    /// A collection has lost elements that the history does not keep. No undo restores them.
     Dropped {
         /// The key.
         key: Bytes,

@@ -14,10 +14,11 @@ use common::{
 
 use super::{
     Invocation,
-    undo::{Scope, backup},
+    selection::{Scope, SelectionArgs},
+    undo::backup,
 };
 use crate::{
-    args::{bytes, parse_state},
+    args::parse_state,
     mistakes::creation,
     operations::types::past::{Reader, Types},
     output::{
@@ -29,7 +30,8 @@ use crate::{
 
 const DETAILS: &str = "\
 Lists the keys that were added, changed or removed, or have expired, in order. Each has its last \
-change, and a diff of its value. A key that has its old value again is omitted.
+change, and a diff of its value. A key that has its old value again is omitted. With --user or \
+--revision, only the keys of those changes are compared.
 
 WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it. If a \
 duration reaches back further than the namespace, the namespace counts as empty then. That needs a \
@@ -49,17 +51,13 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
-    /// Compare only this key
-    #[arg(value_parser = bytes())]
-    key: Option<Bytes>,
-    /// Compare only keys with this prefix
-    #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
-    prefix: Option<Bytes>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// The earlier state, such as 10m, '2026-11-24 17:32' or 1207
-    #[arg(long, value_name = "WHEN", value_parser = parse_state)]
-    from: Moment,
+    #[arg(long, value_name = "WHEN", required_unless_present = "revision", conflicts_with = "revision", value_parser = parse_state)]
+    from: Option<Moment>,
     /// The later state [default: now]
-    #[arg(long, value_name = "WHEN", value_parser = parse_state)]
+    #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
     to: Option<Moment>,
     /// List the keys without their values
     #[arg(long)]
@@ -69,26 +67,38 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the key or prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        Some((&self.namespace, self.key.as_ref().or(self.prefix.as_ref())?))
+        Some((&self.namespace, self.selection.name()?))
+    }
+
+    /// Returns the earlier and the later state. Those of some revisions lie before the first and after the last one.
+    fn states(&self, scope: &Scope<'_>) -> (Moment, Option<Moment>) {
+        let (listed, sole) = (&scope.target.revisions, self.selection.sole_revision());
+        let first = sole.or(listed.first().map(|range| *range.start()));
+        let last = sole.or(listed.last().map(|range| *range.end()));
+        let before = first.unwrap_or_default().saturating_sub(1);
+        (
+            self.from.unwrap_or(before.into()),
+            self.to.or(last.map(Moment::Revision)),
+        )
     }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let scope = Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref());
+    let scope = args.selection.scope(&args.namespace);
     let client = invocation.connect().await?;
     let is_table = output.format() == Format::Table;
 
     // Read and print one page at a time. `printed` counts the differences so far, and `next` is the next page's token.
     let (mut table, mut printed, mut next) = (Table::default(), 0, None::<Bytes>);
-    let mut from = args.from;
+    let (mut from, to) = args.states(&scope);
     let mut types = Reader::new(&client, scope.namespace, Consistency::Linearizable);
     loop {
         let read = async |client: Client| {
             let mut request = client
                 .namespace(scope.namespace)
                 .diff_of(scope.target.clone(), from);
-            if let Some(to) = args.to {
+            if let Some(to) = to {
                 request = request.to(to);
             }
             if !args.keys_only {
@@ -146,7 +156,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
 /// Says how to compare two namespaces, if the key is the name of another one.
 async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
-    let Some(key) = &args.key else {
+    let Some(key) = &args.selection.key else {
         return;
     };
     if output.is_quiet() || *key == args.namespace {
@@ -176,7 +186,7 @@ async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
 
 /// Says how to compare the namespace with a file, if the key is the name of one.
 fn note_file(args: &Args, output: &Output) {
-    let Some(key) = &args.key else {
+    let Some(key) = &args.selection.key else {
         return;
     };
     if !Path::new(OsStr::from_bytes(key)).is_file() {

@@ -12,7 +12,7 @@ use common::{
 };
 use serde::Serialize;
 
-use super::{Invocation, undo::Scope};
+use super::{Invocation, selection::SelectionArgs};
 use crate::{
     args::{ReadArgs, bytes, parse_page, parse_state},
     mistakes::{
@@ -33,7 +33,8 @@ use crate::{
 const TERMINAL_LIMIT: u64 = 50;
 
 const DETAILS: &str = "\
-Lists changes, newest first. KIND is put, delete, expire, or change for a collection or a \
+Lists changes, newest first. A revision is one command, transaction or script of one client. \
+KIND is put, delete, expire, or change for a collection or a \
 sketch. A move or a rename is a delete and a write, and a table shows the other name of each. Only a \
 secured cluster knows users. Times are in UTC.
 
@@ -68,15 +69,8 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS", required = true)]
     namespace: Option<String>,
-    /// List only the changes of this key
-    #[arg(value_parser = bytes())]
-    key: Option<Bytes>,
-    /// List only the changes of keys with this prefix
-    #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
-    prefix: Option<Bytes>,
-    /// List only the changes of this revision
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    revision: Option<Revision>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// List only the changes after this moment, such as 10m, '2026-11-24 17:32' or 1207
     #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
     since: Option<Moment>,
@@ -99,10 +93,7 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the key or prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        Some((
-            self.namespace.as_deref()?,
-            self.key.as_ref().or(self.prefix.as_ref())?,
-        ))
+        Some((self.namespace.as_deref()?, self.selection.name()?))
     }
 }
 
@@ -172,9 +163,12 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     // With `--since`, only the changes after this revision are listed.
     let after = revision_since(args, namespace, &client).await?;
 
-    let scope = Scope::new(namespace, args.key.as_ref(), args.prefix.as_ref());
+    let (scope, revision) = (
+        args.selection.scope(namespace),
+        args.selection.sole_revision(),
+    );
     let mut request = space.history_of(scope.target).consistency(consistency);
-    if let Some(revision) = args.revision {
+    if let Some(revision) = revision {
         request = request.revision(revision);
     }
     if args.deleted {
@@ -202,7 +196,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             Ok(page) => page,
             Err(error) => {
                 let young = creation::explain(&error, &client).await;
-                return Err(young.unwrap_or_else(|| failure(error, args.revision)));
+                return Err(young.unwrap_or_else(|| failure(error, revision)));
             }
         };
 
@@ -242,7 +236,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         printed += page.changes.len() as u64;
 
         // A key without any change may be meant as a folder.
-        if let (0, None, Some(key)) = (printed, &page.next, &args.key) {
+        if let (0, None, Some(key)) = (printed, &page.next, &args.selection.key) {
             folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
         }
 
@@ -283,7 +277,8 @@ async fn revision_since(
         Some(moment) => moment,
     };
     // Any key that the user may read will do, and a missing one is the cheapest.
-    let prefix = args.key.as_deref().or(args.prefix.as_deref());
+    let scope = args.selection.scope(namespace);
+    let prefix = scope.target.prefixes().next();
     let get = Get::new(namespace, [prefix.unwrap_or_default(), b"\0"].concat());
     match client.read_at(get, moment, args.read.consistency()?).await {
         Ok(reply) => Ok(Some(reply.revision)),

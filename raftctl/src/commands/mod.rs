@@ -43,6 +43,7 @@ mod program;
 pub(crate) mod put;
 pub(crate) mod register;
 pub(crate) mod role;
+mod selection;
 pub(crate) mod slow;
 pub(crate) mod snapshot;
 pub(crate) mod status;

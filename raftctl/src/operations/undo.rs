@@ -14,11 +14,13 @@ use crate::output::text::{counted, quote};
 /// The changes that an undo reverts.
 #[derive(Clone, Copy)]
 pub(crate) enum Changes {
-    /// The latest one of a key, which must have this revision if there is one. A revision may have several.
+    /// The latest one of a key, which must have this revision if there is one.
     Latest(Option<Revision>),
     /// All of this revision, or of the latest one.
     Revision(Option<Revision>),
     After(Moment),
+    /// All of the revisions that the selection lists.
+    Listed,
 }
 
 impl Changes {
@@ -26,7 +28,7 @@ impl Changes {
     pub(crate) fn moment(self) -> Option<Moment> {
         match self {
             Self::After(moment) => Some(moment),
-            Self::Latest(_) | Self::Revision(_) => None,
+            Self::Latest(_) | Self::Revision(_) | Self::Listed => None,
         }
     }
 
@@ -34,14 +36,14 @@ impl Changes {
     pub(crate) fn revision(self) -> Option<Revision> {
         match self {
             Self::Revision(revision) => revision,
-            Self::Latest(_) | Self::After(_) => None,
+            Self::Latest(_) | Self::After(_) | Self::Listed => None,
         }
     }
 
     /// Makes a request revert these changes.
     pub(crate) fn select(self, undo: UndoRequest) -> UndoRequest {
         match self {
-            Self::Latest(_) | Self::Revision(None) => undo,
+            Self::Latest(_) | Self::Revision(None) | Self::Listed => undo,
             Self::Revision(Some(revision)) => undo.revision(revision),
             Self::After(moment) => undo.to(moment),
         }
@@ -52,6 +54,7 @@ impl Changes {
         match self {
             // It overwrites no later change, so other keys with the prefix may change after the preview.
             Self::Revision(_) => undo.revision(shown.undone),
+            Self::Listed => undo,
             Self::Latest(_) => undo.unless_changed_since(shown.revision),
             Self::After(_) => undo.to(shown.undone).unless_changed_since(shown.revision),
         }
@@ -89,6 +92,7 @@ impl Plan {
             Changes::Latest(_) => Changes::Latest(Some(undone)),
             Changes::Revision(_) => Changes::Revision(Some(undone)),
             Changes::After(_) => Changes::After(undone.into()),
+            Changes::Listed => Changes::Listed,
         };
         Self { changes, preview }
     }
@@ -161,7 +165,7 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
         )),
 
         UndoNote::Dropped { key, revision } if key == skipped => Some(format!(
-            "the history no longer keeps the elements that revision {revision} deleted; only a backup has them"
+            "the history does not keep the elements that revision {revision} removed; only a backup has them"
         )),
 
         _ => None,

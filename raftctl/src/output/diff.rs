@@ -1,6 +1,6 @@
 //! The differences between two values, line by line.
 
-use std::{str, time::Duration};
+use std::{iter, str, time::Duration};
 
 use common::types::DiffEntry;
 use similar::{ChangeTag, TextDiff};
@@ -12,6 +12,9 @@ use super::{
 
 /// The number of unchanged lines around each change.
 const CONTEXT: usize = 3;
+
+/// The least number of characters that count as text in a binary value. Fewer are mostly chance.
+const MIN_READABLE: usize = 4;
 
 /// A longer search is cut short. The result is then correct, but not the shortest.
 const SEARCH_TIME: Duration = Duration::from_millis(100);
@@ -67,13 +70,19 @@ pub(crate) fn note(text: &str) -> Line {
     Line::new(Kind::Note, text)
 }
 
-/// Compares two values. `None` stands for a missing key. Binary values are shown by their sizes.
+/// Compares two values. `None` stands for a missing key. Binary values are shown by their text and sizes.
 pub(crate) fn lines(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<Line> {
     if old == new {
         return vec![Line::new(Kind::Note, "the value is the same")];
     }
     let (Some(old_text), Some(new_text)) = (as_text(old), as_text(new)) else {
-        return [whole(Kind::Removed, old), whole(Kind::Added, new)].concat();
+        return match old
+            .zip(new)
+            .filter(|_| as_text(old).or(as_text(new)).is_none())
+        {
+            Some((old, new)) => compare_binary(old, new),
+            None => [whole(Kind::Removed, old), whole(Kind::Added, new)].concat(),
+        };
     };
     if old_text.is_empty() || new_text.is_empty() {
         return [whole(Kind::Removed, old), whole(Kind::Added, new)].concat();
@@ -135,10 +144,34 @@ fn whole(kind: Kind, value: Option<&[u8]>) -> Vec<Line> {
             lines.map(|text| Line::new(kind, text)).collect()
         }
         None => {
-            let text = format!("(binary value, {})", size(bytes.len() as u64));
-            vec![Line::new(kind, text)]
+            let lines = readable(bytes).map(|text| Line::new(kind, escape_for_terminal(text)));
+            iter::once(binary(kind, bytes)).chain(lines).collect()
         }
     }
+}
+
+/// Returns the line that stands for a binary value.
+fn binary(kind: Kind, value: &[u8]) -> Line {
+    Line::new(
+        kind,
+        format!("(binary value, {})", size(value.len() as u64)),
+    )
+}
+
+/// Returns the pieces of text in a binary value, as `strings` does. Formats such as Protobuf store text as it is.
+fn readable(value: &[u8]) -> impl Iterator<Item = &str> {
+    let pieces = value
+        .utf8_chunks()
+        .flat_map(|chunk| chunk.valid().split(char::is_control));
+    pieces.filter(|piece| piece.chars().count() >= MIN_READABLE)
+}
+
+/// Returns the sizes of two binary values, and the changed pieces of their text.
+fn compare_binary(old: &[u8], new: &[u8]) -> Vec<Line> {
+    let mut lines = vec![binary(Kind::Removed, old), binary(Kind::Added, new)];
+    let [old, new] = [old, new].map(|value| Vec::from_iter(readable(value)).join("\n"));
+    lines.extend(compare(&old, &new));
+    lines
 }
 
 /// Returns the changed lines with their context.

@@ -296,6 +296,7 @@ impl Failure {
                 Error::Rejected(_)
                 | Error::ValueNotKept { .. }
                 | Error::UndoConflict { .. }
+                | Error::UndoAmbiguous { .. }
                 | Error::PreviewOutdated { .. }
                 | Error::Forbidden { .. },
             ) => message.into(),
@@ -426,7 +427,7 @@ fn cause(error: &Error) -> String {
         } => {
             let key = quote(key);
             format!(
-                "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, or is a collection or a sketch"
+                "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, has moved to a key that you may not read, or is a collection or a sketch"
             )
         }
 

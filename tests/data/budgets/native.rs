@@ -156,7 +156,7 @@ fn add_items() -> AddItems {
 fn undo(prefix: &'static str) -> Undo {
     Undo {
         namespace: DATA.to_owned(),
-        target: WatchTarget::Prefix(prefix.into()),
+        target: WatchTarget::Prefix(prefix.into()).into(),
         revision: None,
     }
 }
@@ -296,10 +296,10 @@ fn history_queries(past: Revision) -> Vec<Row<HistoryQuery>> {
     let changes = |target| ListChanges {
         namespace: name(), target, revision: None, only_deleted: false, with_values: true, limit: 0, page: None,
     };
-    let key = |key: &'static str| changes(WatchTarget::Key(key.into()));
-    let prefix = |prefix: &'static str| changes(WatchTarget::Prefix(prefix.into()));
+    let key = |key: &'static str| changes(WatchTarget::Key(key.into()).into());
+    let prefix = |prefix: &'static str| changes(WatchTarget::Prefix(prefix.into()).into());
     let diff = |prefix: &'static str| HistoryQuery::Diff(Diff {
-        namespace: name(), target: WatchTarget::Prefix(prefix.into()), from: past.into(), to: None, with_values: true,
+        namespace: name(), target: WatchTarget::Prefix(prefix.into()).into(), from: past.into(), to: None, with_values: true,
         limit: 0, page: None,
     });
     let preview_keys = |keys| HistoryQuery::PreviewDelete(PreviewDelete::Keys(Delete::new(DATA, keys)));

@@ -74,7 +74,7 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
     sleep(Duration::from_secs(3)).await;
     let undo = Undo {
         namespace: SHOP.to_owned(),
-        target: WatchTarget::Key("a:ttl".into()),
+        target: WatchTarget::Key("a:ttl".into()).into(),
         revision: None,
     };
     let plan = HistoryQuery::PlanUndo(undo);

@@ -199,7 +199,7 @@ fn past(query: impl Into<Query>) -> Request {
 fn history(namespace: String, target: WatchTarget) -> Request {
     Request::History(HistoryQuery::Changes(ListChanges {
         namespace,
-        target,
+        target: target.into(),
         revision: None,
         only_deleted: false,
         with_values: true,
@@ -211,7 +211,7 @@ fn history(namespace: String, target: WatchTarget) -> Request {
 fn undo(namespace: String, target: WatchTarget) -> Undo {
     Undo {
         namespace,
-        target,
+        target: target.into(),
         revision: None,
     }
 }
@@ -226,7 +226,7 @@ fn undo_to(namespace: String, prefix: &'static str) -> Revert {
 fn diff(namespace: String, target: WatchTarget) -> Request {
     Request::History(HistoryQuery::Diff(Diff {
         namespace,
-        target,
+        target: target.into(),
         from: Moment::Revision(1),
         to: None,
         with_values: true,

@@ -74,7 +74,7 @@ Each key moves in one transaction, so no write of another client is lost. A key 
 lease, if it keeps changing, or if its new name is written during the move. A warning names it, and \
 the exit code is 4. Keys that are created during the move stay with a warning, too.
 
-After an error or Ctrl-C, the same command moves the rest. The commands that revert the move are \
+After an error or Ctrl-C, the same command moves the rest. The command that reverts the move is \
 printed on stderr.
 
 Plain output: MOVED, SKIPPED, REVISION. With --dry-run: ACTION (add, change or skip), KEY, NEW_KEY.";
@@ -315,6 +315,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         expiries: notes_expiries.then(|| Expiries::new(job.client, namespace)),
     };
 
+    let pause = done.writer.pause();
     let work = async {
         if job.verb == Verb::Copy {
             return copy(&mut done, &left, job).await;
@@ -332,7 +333,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     };
     let ended = tokio::select! {
         ended = work => ended.map(|()| None),
-        caught = signals.next() => Ok(Some(caught)),
+        caught = pause.after(signals.next()) => Ok(Some(caught)),
     };
     job.bar.finish_and_clear();
     let has_finished = matches!(ended, Ok(None));
@@ -382,11 +383,10 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         if let Some(count) = evictions.count().await {
             output.shortfall(cluster::evictions(namespace, count));
         }
-        match job.verb {
-            // After an error, even a quiet command says how to revert its part.
-            _ if output.is_quiet() && is_complete => Vec::new(),
-            Verb::Copy => undo::of_copy(progress, survey, job).await,
-            Verb::Move => undo::of_move(progress, survey, job).await,
+        // After an error, even a quiet command says how to revert its part.
+        match output.is_quiet() && is_complete {
+            true => Vec::new(),
+            false => undo::offers(progress, survey, job).await,
         }
     };
     let offers = tokio::select! {

@@ -64,7 +64,7 @@ impl Route {
     }
 
     /// Refuses names that are almost certainly a mistake.
-    pub(super) fn check(&self, command: &str) -> Result<(), Failure> {
+    fn check(&self, command: &str) -> Result<(), Failure> {
         let (from, to) = (&self.from.name, &self.to.name);
         if self.from == self.to {
             let message = "the source and the destination are the same";
@@ -165,14 +165,6 @@ impl Route {
         self.is_prefix && self.is_within_namespace() && inner.name.starts_with(&outer.name)
     }
 
-    pub(super) fn reversed(&self) -> Self {
-        Self {
-            from: self.to.clone(),
-            to: self.from.clone(),
-            is_prefix: self.is_prefix,
-        }
-    }
-
     /// Returns the command line for this route. `command` is its start, such as `raftctl mv`.
     pub(super) fn command(&self, command: &str) -> String {
         let (from, to) = (&self.from, &self.to);
@@ -194,7 +186,7 @@ impl Route {
 }
 
 /// Returns the last arguments of a command line, each after a space. None of them is taken for an option.
-pub(super) fn operands(names: &[&[u8]]) -> String {
+fn operands(names: &[&[u8]]) -> String {
     let has_dash = names.iter().any(|name| name.starts_with(b"-"));
     let words = names.iter().map(|name| format!(" {}", word(name)));
     String::from(if has_dash { " --" } else { "" }) + &String::from_iter(words)

@@ -205,6 +205,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let mut reader = source.start(args, target, output);
     let mut import = Import::new(&client, args, &reader);
+    let pause = import.writer.pause();
     let work = async {
         match (args.replace, args.dry_run) {
             (true, _) => replace::run(&mut import, &mut reader, &client, args, invocation).await,
@@ -237,7 +238,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
     let ended = tokio::select! {
         ended = work => ended.map(|()| None),
-        caught = signals.next() => Ok(Some(caught)),
+        caught = pause.after(signals.next()) => Ok(Some(caught)),
     };
     reader.bar.finish_and_clear();
     import.skipped += reader.skipped;

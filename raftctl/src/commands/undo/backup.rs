@@ -110,7 +110,7 @@ pub(crate) async fn advise(
     let (program, name) = (invocation.program(), word(scope.namespace));
     // A name has at most 64 characters.
     let copy = word(format!("{:.55}-restored", scope.namespace));
-    let next = match &scope.target {
+    let next = match &scope.target.keys {
         WatchTarget::Key(key) => format!(
             "this then prints the old value:\n  {program} get {copy} -- {}",
             word(key)

@@ -12,7 +12,10 @@ use super::{AT_RISK, Invocation, Undo, notes, report};
 use crate::{
     mistakes::creation,
     operations::undo::{Changes, Plan, changed},
-    output::{self, Exit, Failure, Format, Output, Record, text::counted},
+    output::{
+        self, Exit, Failure, Format, Output, Record,
+        text::{counted, escape},
+    },
 };
 
 impl Undo<'_> {
@@ -30,26 +33,30 @@ impl Undo<'_> {
         let is_json = output.format() == Format::Json;
         let sample = match self.changes.moment() {
             _ if is_json || changed(effects) == 0 => report::Sample::new(),
-            Some(_) => {
+            None if !matches!(self.changes, Changes::Listed) => {
+                report::sample_of_revision(client, namespace, effects).await
+            }
+            _ => {
                 let sample = report::sample_of_moment(client, scope, effects);
                 output.spin("comparing", sample).await
             }
-            None => {
-                report::sample_of_revision(
-                    client,
-                    namespace,
-                    effects,
-                    self.changes.revision().is_none(),
-                )
-                .await
-            }
         };
 
-        let from = format!("--from {}", effects.undone);
-        let diff = scope.command(invocation.program(), "diff", &from);
+        let from = self
+            .changes
+            .moment()
+            .map(|_| format!("--from {}", effects.undone));
+        let diff = scope.command(invocation.program(), "diff", &from.unwrap_or_default());
         let text = |style| match self.changes.moment() {
             Some(_) if changed(effects) == 0 => unchanged(effects),
-            Some(_) if self.is_rollback() => report::plan_of_moment(preview, &sample, &diff, style),
+            Some(_) if self.is_rollback() => {
+                let title = format!("To go back to revision {}", effects.undone);
+                report::plan_of_several(&title, preview, &sample, &diff, style)
+            }
+            None if matches!(self.changes, Changes::Listed) => {
+                let title = format!("To undo {}", self.actions());
+                report::plan_of_several(&title, preview, &sample, &diff, style)
+            }
             Some(_) => report::plan_of_missing(effects, style),
             None => report::plan_of_revision(effects, &sample, style),
         };
@@ -68,7 +75,7 @@ impl Undo<'_> {
                 output.note(&line);
             }
             notes::warn_of_skips(namespace, effects, &preview.notes);
-            notes::warn_of_repeats(&preview.notes);
+
             notes::warn_of_counters(namespace, &preview.notes, invocation);
             if preview.is_at_risk {
                 output::warning(AT_RISK);
@@ -77,11 +84,21 @@ impl Undo<'_> {
         Ok(())
     }
 
+    /// Names the listed revisions.
+    fn actions(&self) -> String {
+        let user = self.scope.target.user.as_ref();
+        let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
+        format!("revisions {}{user}", self.scope.revisions())
+    }
+
     /// Returns the clause for the question.
     fn effect(&self, preview: &UndoPreview) -> String {
         let keys = counted(changed(&preview.effects), "key");
         let undone = preview.effects.undone;
         let what = match (self.changes.moment(), self.changes.revision()) {
+            _ if matches!(self.changes, Changes::Listed) => {
+                format!("reverts what {} did to {keys}", self.actions())
+            }
             (Some(_), _) if !self.is_rollback() => {
                 format!("restores {keys} from revision {undone}")
             }
@@ -104,7 +121,7 @@ impl Undo<'_> {
         }
         if invocation.output.format() != Format::Json {
             notes::warn_of_skips(self.scope.namespace, effects, notes);
-            notes::warn_of_repeats(notes);
+
             notes::warn_of_counters(self.scope.namespace, notes, invocation);
         }
         self.offer_rest(effects, notes, client, invocation).await;
@@ -118,9 +135,16 @@ impl Undo<'_> {
                 "OK  nothing to undo: the keys have moved back already\n".to_owned()
             }
             0 => unchanged(reply),
-            _ if self.is_rollback() => report::summary(reply, "back at"),
-            _ if self.changes.moment().is_some() => report::summary(reply, "from"),
-            _ => report::summary(reply, "undid"),
+            _ if matches!(self.changes, Changes::Listed) => {
+                report::summary(reply, &format!("undid {}", self.actions()))
+            }
+            _ if self.is_rollback() => {
+                report::summary(reply, &format!("back at revision {}", reply.undone))
+            }
+            _ if self.changes.moment().is_some() => {
+                report::summary(reply, &format!("from revision {}", reply.undone))
+            }
+            _ => report::summary(reply, &format!("undid revision {}", reply.undone)),
         };
 
         let namespace = self.scope.namespace;
@@ -165,6 +189,15 @@ impl Undo<'_> {
             .await?;
         self.changes = plan.changes;
 
+        // The later actions of a user are not in the preview, so the undo lists the revisions that are.
+        if self.changes.moment().is_some()
+            && self.scope.target.user.is_some()
+            && changed(effects) > 0
+        {
+            self.scope.target.revisions = vec![effects.undone + 1..=effects.revision];
+            self.changes = Changes::Listed;
+        }
+
         if changed(effects) == 0 {
             self.scope.note_folder(client, output).await;
             self.offer_rest(effects, notes, client, invocation).await;
@@ -203,7 +236,7 @@ impl Undo<'_> {
         client: &Client,
         invocation: &Invocation,
     ) {
-        if self.scope.is_key() && preview.is_of_delete() && !invocation.output.is_quiet() {
+        if self.scope.key().is_some() && preview.is_of_delete() && !invocation.output.is_quiet() {
             self.offer_other_keys(preview.effects.undone, client, invocation)
                 .await;
         }
@@ -229,6 +262,7 @@ impl Undo<'_> {
             scope: self.scope.clone(),
             changes: match self.changes {
                 Changes::After(_) => Changes::After(reply.undone.into()),
+                Changes::Listed => Changes::Listed,
                 Changes::Latest(_) | Changes::Revision(_) => Changes::Revision(Some(reply.undone)),
             },
             newer: self.newer,
@@ -294,7 +328,7 @@ impl Undo<'_> {
             if reply.skipped != shown.map_or(0, |preview| preview.effects.skipped) {
                 notes::warn_of_skips(namespace, reply, &notes);
             }
-            notes::warn_of_repeats(&notes);
+
             notes::warn_of_counters(namespace, &notes, invocation);
         }
         Ok(notes)

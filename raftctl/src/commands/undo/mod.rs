@@ -1,4 +1,4 @@
-//! `raftctl undo`: reverts one revision, or all changes after a moment.
+//! `raftctl undo`: reverts some actions, or all changes after a moment.
 //!
 //! A preview finds the revisions, and the undo names them. So the user confirms exactly what is reverted.
 
@@ -15,22 +15,22 @@ use common::{
     Client, Error,
     client::UndoRequest,
     protocol::Newer,
-    types::{Moment, Revision, WatchTarget},
+    types::{Moment, Revision},
 };
 
-use super::Invocation;
+use super::{
+    Invocation,
+    selection::{Scope, SelectionArgs},
+};
 use crate::{
-    args::{bytes, parse_state},
+    args::parse_state,
     cluster,
     mistakes::{
         creation,
         folder::{self, Takes},
     },
     operations::undo::{Changes, Plan, changed},
-    output::{
-        Failure, Output, command, hint,
-        shell::{option, word},
-    },
+    output::{Failure, command, hint, text::counted},
     waiting::large,
 };
 
@@ -38,10 +38,11 @@ const AT_RISK: &str =
     "memory or disk space is low, so the history may drop the old values at any moment";
 
 const DETAILS: &str = "\
-Reverts the latest change of a key, of the keys with a prefix, or of the namespace. --revision \
-names another change, as `raftctl history` prints it. All keys of that revision are reverted at \
-once, after confirmation. The undo is a new revision, so a second undo reverts the first. With --yes, \
-name a key, a revision, or a prefix that is not empty.
+Reverts the latest action on a key, on the keys with a prefix or a pattern, or on the namespace. An \
+action is one command, transaction or script of one client, and has one revision. --revision names \
+other actions, as `raftctl history` prints them. All their keys are reverted at once, after \
+confirmation. The undo is a new revision, so a second undo reverts the first. With --yes, name a key, \
+a revision, a pattern, a user, or a prefix that is not empty.
 
 If one of the keys has changed again, nothing is written and the exit code is 4. --keep-newer skips such \
 keys instead, and restores the others. --merge does the same, but a list, set, sorted set or stream \
@@ -49,15 +50,17 @@ that was created again also gets its old elements back. The new one may have up 
 8 MiB, and a new stream must have higher ids. With --to, both options discard nothing, and bring back \
 only the keys that are missing now.
 
-A deleted or overwritten collection comes back as it was at that moment. An undo reverts no change \
-of its elements. With KEY and --merge, it passes over those, and finds the delete.
+A deleted, emptied or overwritten collection comes back as it was at that moment. An undo reverts no \
+other change of its elements. With KEY and --merge, it passes over those, and finds the delete. If there \
+are several, it lists them, and the exit code is 4.
 
 The undo of either name of a moved key moves the key back. If it cannot, it skips the key and says why.
 
 --to discards all changes after a moment: a duration before now, a date in UTC, or a revision. It \
 shows their number, their authors and a sample, and asks. If a key changes after that preview, \
 nothing is written and the exit code is 4. --yes shows no preview, and has no such check. A script \
-gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-changed-since.
+gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-changed-since. With --user, \
+--to reverts only the actions of that user, and discards no change of another one.
 
 If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
 undo deletes the keys. That needs a grant on the whole namespace. It also needs the preview: with \
@@ -66,9 +69,10 @@ undo deletes the keys. That needs a grant on the whole namespace. It also needs 
 An expired key does not come back. A restored value expires when it would have without the change, \
 and is skipped if that time has passed or its lease has ended. A purged value is skipped, too.
 
-An undo neither frees a lock nor gives one back: it skips each key that has or had a lease, such as \
-those of `raftctl lock`, `elect` and `register`. But a KEY that you name is reverted if it keeps its \
-lease. A Redis lock has only a TTL, so it is reverted like any key; keep it outside the prefix.
+An undo neither frees a lock nor gives one back. It skips each key that has or had a lease, such as \
+those of `raftctl lock`, `elect` and `register`. It also skips each small key with a TTL that a client \
+has created only if it was absent, or in a script, as Redis clients take their locks. But a KEY that \
+you name is reverted, unless that changes its lease.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, merge, \
@@ -81,15 +85,8 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
-    /// Revert only this key
-    #[arg(value_parser = bytes())]
-    key: Option<Bytes>,
-    /// Revert only keys with this prefix
-    #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
-    prefix: Option<Bytes>,
-    /// Revert this revision instead of the latest one
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    revision: Option<Revision>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Revert all changes after this moment, such as 10m, '2026-11-24 17:32' or 1207
     #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
     to: Option<Moment>,
@@ -110,14 +107,14 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the key or prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        Some((&self.namespace, self.key.as_ref().or(self.prefix.as_ref())?))
+        Some((&self.namespace, self.selection.name()?))
     }
 
-    fn changes(&self) -> Changes {
-        match (self.to, self.revision) {
+    fn changes(&self, scope: &Scope<'_>) -> Changes {
+        match (self.to, self.selection.sole_revision()) {
             (Some(moment), _) => Changes::After(moment),
-            // The revision of a pipeline may have further changes of the key.
-            (None, None) if self.key.is_some() => Changes::Latest(None),
+            (None, None) if !scope.target.revisions.is_empty() => Changes::Listed,
+            (None, None) if scope.key().is_some() => Changes::Latest(None),
             (None, revision) => Changes::Revision(revision),
         }
     }
@@ -128,9 +125,10 @@ impl Args {
     }
 
     /// Rejects what an empty variable makes of a command. A script must not revert the writes of other clients.
-    fn check(&self, is_confirmed: bool) -> Result<(), Failure> {
-        let named = self.key.as_ref().or(self.prefix.as_ref());
-        let (message, hint) = match (self.to, self.revision) {
+    fn check(&self, scope: &Scope<'_>, is_confirmed: bool) -> Result<(), Failure> {
+        let (named, target) = (self.selection.name(), &scope.target);
+        let is_narrowed = !target.globs.is_empty() || !target.has_all_changes();
+        let (message, hint) = match (self.to, self.selection.sole_revision()) {
             _ if !is_confirmed => return Ok(()),
             (Some(Moment::Revision(0)), _) => (
                 "--yes needs a revision above 0",
@@ -140,59 +138,13 @@ impl Args {
                 "--yes needs a key or prefix that is not empty",
                 "without a key and --prefix, --to covers the whole namespace".into(),
             ),
-            (None, None) if named.is_none_or(Bytes::is_empty) => (
+            (None, None) if named.map_or(!is_narrowed, Bytes::is_empty) => (
                 "--yes needs a key, a revision, or a prefix that is not empty",
                 "--dry-run shows the latest revision".into(),
             ),
             _ => return Ok(()),
         };
         Err(Failure::usage(message, hint))
-    }
-}
-
-/// A key or a prefix in a namespace.
-#[derive(Clone)]
-pub(super) struct Scope<'a> {
-    pub(super) namespace: &'a str,
-    pub(super) target: WatchTarget,
-}
-
-impl<'a> Scope<'a> {
-    pub(super) fn new(namespace: &'a str, key: Option<&Bytes>, prefix: Option<&Bytes>) -> Self {
-        let target = match key {
-            Some(key) => WatchTarget::Key(key.clone()),
-            None => WatchTarget::Prefix(prefix.cloned().unwrap_or_default()),
-        };
-        Self { namespace, target }
-    }
-
-    fn is_key(&self) -> bool {
-        matches!(self.target, WatchTarget::Key(_))
-    }
-
-    /// Notes that the key is a folder, after a command has found no change of it.
-    pub(super) async fn note_folder(&self, client: &Client, output: &Output) {
-        if let WatchTarget::Key(key) = &self.target {
-            folder::note(self.namespace, key, Takes::PastPrefix, client, output).await;
-        }
-    }
-
-    /// Returns a subcommand for these keys, to be pasted into a shell.
-    fn command(&self, program: &str, name: &str, options: &str) -> String {
-        format!("{program} {}", self.arguments(name, options))
-    }
-
-    /// Returns the same without the program.
-    fn arguments(&self, name: &str, options: &str) -> String {
-        let start = format!("{name} {}", word(self.namespace));
-        match &self.target {
-            WatchTarget::Key(key) if key.starts_with(b"-") => {
-                format!("{start} {options} -- {}", word(key))
-            }
-            WatchTarget::Key(key) => format!("{start} {} {options}", word(key)),
-            WatchTarget::Prefix(prefix) if prefix.is_empty() => format!("{start} {options}"),
-            WatchTarget::Prefix(prefix) => format!("{start}{} {options}", option("prefix", prefix)),
-        }
     }
 }
 
@@ -223,7 +175,7 @@ impl Undo<'_> {
 
     /// Returns whether it discards the changes after a moment.
     fn is_rollback(&self) -> bool {
-        self.changes.moment().is_some() && self.newer.is_none()
+        self.changes.moment().is_some() && self.newer.is_none() && self.scope.target.user.is_none()
     }
 
     async fn plan(&self, client: &Client, invocation: &Invocation) -> Result<Plan, Error> {
@@ -250,11 +202,26 @@ impl Undo<'_> {
             (Err(error @ Error::UndoConflict { undone, .. }), _) => Err(self
                 .advise_on_conflict(error, undone, client, invocation)
                 .await),
+            (Err(ref error @ Error::UndoAmbiguous { ref candidates, .. }), _) => {
+                let (program, flag) = (
+                    invocation.program(),
+                    newer::flag(self.newer.unwrap_or(Newer::Merge)),
+                );
+                let mut hint = "choose one:".to_owned();
+                for (revision, length) in candidates {
+                    let command = self.scope.command(
+                        program,
+                        "undo",
+                        &format!("--revision {revision} {flag}"),
+                    );
+                    hint += &format!("\n  {command}  # {}", counted(*length, "element"));
+                }
+                Err(Failure::Api(error.clone()).with_other_hint(hint))
+            }
             (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),
             (Err(error), None) => {
                 let (namespace, client) = (self.scope.namespace, invocation.client());
-                if let (Error::ChangeNotFound { .. }, WatchTarget::Key(key)) =
-                    (&error, &self.scope.target)
+                if let (Error::ChangeNotFound { .. }, Some(key)) = (&error, self.scope.key())
                     && let Some(hint) =
                         folder::hint(namespace, key, Takes::PastPrefix, &client).await
                 {
@@ -270,11 +237,12 @@ impl Undo<'_> {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let is_confirmed = invocation.prompt.assumes_yes() && !args.dry_run;
-    args.check(is_confirmed)?;
+    let scope = args.selection.scope(&args.namespace);
+    args.check(&scope, is_confirmed)?;
 
     let mut undo = Undo {
-        scope: Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref()),
-        changes: args.changes(),
+        changes: args.changes(&scope),
+        scope,
         newer: args.newer(),
         unchanged_since: args.unless_changed_since,
     };
@@ -297,7 +265,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         }
         _ => undo.changes.select(undo.request(&client)),
     };
-    let prefix = undo.scope.target.prefix();
+    let prefix = undo.scope.target.keys.prefix();
     let change = large::Change {
         space: client.namespace(&args.namespace),
         prefix,
@@ -322,8 +290,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         undo.offer_flush(preview, &client, invocation).await;
     }
     if changed(&reply) > 0 {
-        let (scope, prefix) = (undo.scope.clone(), prefix.clone());
-        offer::revert(scope, prefix, reply.revision, &client, invocation).await;
+        let mut keys = undo.scope.clone();
+        keys.target.user = None;
+        offer::revert(keys, reply.revision, &client, invocation).await;
     } else {
         undo.scope.note_folder(&client, output).await;
     }

@@ -45,8 +45,13 @@ impl Undo<'_> {
             unchanged_since: None,
         };
         let effects = undo.plan(client, invocation).await?.preview.effects;
-        let option = changes.moment().map_or("--revision", |_| "--to");
-        let options = format!("{option} {} {}", effects.undone, flag(newer));
+        let options = match changes {
+            Changes::Listed => flag(newer).to_owned(),
+            Changes::After(_) => format!("--to {} {}", effects.undone, flag(newer)),
+            Changes::Latest(_) | Changes::Revision(_) => {
+                format!("--revision {} {}", effects.undone, flag(newer))
+            }
+        };
         let command = self.scope.command(invocation.program(), "undo", &options);
         Ok((changed(&effects), command))
     }
@@ -59,7 +64,10 @@ impl Undo<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Failure {
-        let changes = Changes::Revision(Some(undone));
+        let changes = match self.changes {
+            Changes::Latest(_) | Changes::Revision(_) => Changes::Revision(Some(undone)),
+            several @ (Changes::After(_) | Changes::Listed) => several,
+        };
         let mut hint = match &error {
             Error::UndoConflict { key, .. } => {
                 self.ways_back(key, undone, client, invocation).await
@@ -142,12 +150,12 @@ impl Undo<'_> {
             return;
         }
 
-        let mut remark = notes::way_back(self.scope.namespace, reply, notes);
+        let mut remark = notes::way_back(self.scope.namespace, notes);
         if remark.is_none() && reply.skipped > 0 {
             remark = self.way_to_merge(client, invocation).await;
         }
         if remark.is_none() {
-            remark = self.way_to_collection(notes, client, invocation).await;
+            remark = self.ways_to_collection(notes, invocation);
         }
         if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, notes, invocation)) {
             invocation.output.remark(&remark);
@@ -174,19 +182,18 @@ impl Undo<'_> {
             return;
         };
 
-        // Only a rollback also brings back a key that was written and deleted again, as that of a finished job is.
         let is_other_delete = |event: &Event| {
-            event.kind == EventKind::Delete && !self.scope.target.includes(&event.key)
+            event.kind == EventKind::Delete && !self.scope.target.has_key(&event.key)
         };
         if page
             .changes
             .iter()
             .any(|change| is_other_delete(&change.event))
         {
-            let options = format!("--to {} --merge", deleted - 1);
+            let options = format!("--revision {deleted} --merge");
             let command = all.command(invocation.program(), "undo", &options);
             invocation.output.remark(format!(
-                "revision {deleted} has deleted other keys, too; to bring back all that is missing since: {command}"
+                "revision {deleted} has deleted other keys, too; to bring them back: {command}"
             ));
         }
     }
@@ -200,34 +207,29 @@ impl Undo<'_> {
         Some(format!("to add the old elements to {merged}: {command}"))
     }
 
-    /// Returns how to bring back the first collection that this undo skips, if it was deleted or overwritten.
-    pub(super) async fn way_to_collection(
-        &self,
-        notes: &[UndoNote],
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<String> {
-        for note in notes {
-            let UndoNote::Deleted { key, revision, .. } = note else {
-                continue;
-            };
-            let undo = Undo {
-                scope: Scope::new(self.scope.namespace, Some(key), None),
-                ..*self
-            };
+    /// Returns how to bring back each loss of the first collection that this undo skips.
+    fn ways_to_collection(&self, notes: &[UndoNote], invocation: &Invocation) -> Option<String> {
+        let losses = notes.iter().filter_map(|note| match note {
+            UndoNote::Deleted { key, revision, .. } => Some((key, revision)),
+            _ => None,
+        });
+        let (first, _) = losses.clone().next()?;
 
-            let changes = Changes::Revision(Some(*revision));
-            if let Ok((1.., command)) = undo
-                .alternative((changes, Newer::Merge), client, invocation)
-                .await
-            {
-                let key = quote(key);
-                return Some(format!(
-                    "to bring back {key} from before revision {revision}: {command}"
-                ));
-            }
-        }
-        None
+        let scope = Scope::new(self.scope.namespace, Some(first), None);
+        let ways = losses
+            .filter(|(key, _)| *key == first)
+            .map(|(key, revision)| {
+                let command = scope.command(
+                    invocation.program(),
+                    "undo",
+                    &format!("--revision {revision} --merge"),
+                );
+                format!(
+                    "to bring back {} from before revision {revision}: {command}",
+                    quote(key)
+                )
+            });
+        Some(Vec::from_iter(ways).join("\n"))
     }
 
     /// Returns the preview of an undo whose keys have all moved back already, as after the undo of their other names.
@@ -237,7 +239,9 @@ impl Undo<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Option<UndoReply> {
-        let Error::UndoConflict { key, undone, .. } = error else {
+        let (Error::UndoConflict { key, undone, .. }, true) =
+            (error, self.scope.target.has_all_changes())
+        else {
             return None;
         };
         let history = client

@@ -62,22 +62,11 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
             .filter(|(key, _)| last.is_some_and(|last| **key > last)),
     );
 
-    // The notes name only the largest deleted collections, so the history may keep others, too.
-    let deletes = notes
-        .iter()
-        .filter(|note| matches!(note, UndoNote::Deleted { .. }));
-    let may_be_kept = deletes.count() > 1;
-
     for (key, effect) in &skipped {
         // A key that has changed again is skipped for that reason, unless there is nothing left to restore.
         let is_newer = *effect == UndoEffect::SkipNewer && !is_dropped(key, notes);
         let noted = noted_reason(namespace, key, notes).filter(|_| !is_newer);
-        let reason = noted.as_deref().unwrap_or_else(|| match effect {
-            UndoEffect::SkipNotKept if may_be_kept => {
-                "this undo cannot restore it, but the undo of only that key with --merge may"
-            }
-            _ => reason_of(*effect),
-        });
+        let reason = noted.as_deref().unwrap_or(reason_of(*effect));
         output::warning(&format!("key {} is skipped: {reason}", quote(key)));
     }
 
@@ -103,23 +92,11 @@ pub(super) fn is_dropped(skipped: &[u8], notes: &[UndoNote]) -> bool {
 fn reason_of(effect: UndoEffect) -> &'static str {
     match effect {
         UndoEffect::SkipExpired => "its previous value would have expired",
-        UndoEffect::SkipLock => "it belongs to a lease, as a lock does",
+        UndoEffect::SkipLock => "it belongs to a lease, or was taken as a lock is",
         UndoEffect::SkipNewer => "it has changed again",
         UndoEffect::SkipMoved => "it was moved, and cannot move back",
         _ => {
             "its previous contents are not kept, or it has a collection or a sketch that an undo must not remove"
-        }
-    }
-}
-
-/// Warns of each collection that gets some elements a second time.
-pub(super) fn warn_of_repeats(notes: &[UndoNote]) {
-    for note in notes {
-        if let UndoNote::Repeats { key } = note {
-            output::warning(&format!(
-                "{} gets back a merge that was reverted; the newer elements of that merge are added a second time, so those jobs run twice",
-                quote(key)
-            ));
         }
     }
 }
@@ -148,7 +125,7 @@ pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: 
 }
 
 /// Returns what the user can do about the first key that cannot move back.
-pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -> Option<String> {
+pub(super) fn way_back(namespace: &str, notes: &[UndoNote]) -> Option<String> {
     notes.iter().find_map(|note| {
         let UndoNote::CannotMoveBack {
             key,
@@ -164,16 +141,6 @@ pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -
                 format!(
                     "to repeat this undo, first move {} to another name",
                     name_in(namespace, old)
-                )
-            }
-            // The history has no copy of a moved collection.
-            (MoveObstacle::Forbidden, Moved::To(_))
-                if reply.keys.contains(&(key.clone(), UndoEffect::SkipMoved)) =>
-            {
-                format!(
-                    "--revision {} --keep-newer restores a copy of {}, and leaves its new name alone",
-                    reply.undone,
-                    quote(key)
                 )
             }
             (MoveObstacle::Forbidden, _) => {

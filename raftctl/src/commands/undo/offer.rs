@@ -1,302 +1,192 @@
 //! Tells the user how to revert a change that a command has just made.
 //!
-//! A dry run checks each command before it is offered, unless that would take long. The change is complete, so nothing
-//! here fails.
+//! The offered undo names the revisions of that command. So whenever it runs, it reverts only those, or refuses. A dry
+//! run checks it first, unless that would take long. The change is complete, so nothing here fails.
 
-use std::{str, time::Duration};
+use std::str;
 
 use bytes::Bytes;
 use common::{
-    Client, Error,
-    types::{
-        Consistency, Grant, KeyName, MoveObstacle, Moved, Revision, Sender, UndoNote, UndoPreview,
-        WatchTarget, WhoAmI,
-    },
+    Client, Error, glob,
+    types::{ChangeSelection, Consistency, Grant, Revision, Sender, UndoPreview, WhoAmI},
 };
-use tokio::time::{sleep, timeout};
 
 use super::{AT_RISK, Invocation, Scope, Undo};
 use crate::{
     operations::{
         transfer::Progress,
-        undo::{Changes, Plan, changed},
+        undo::{Changes, changed},
     },
     output::{
-        Exit, Failure, Output, PROGRESS,
+        Exit, Failure, Output,
         text::{counted, quote},
     },
 };
 
-/// The leader trims a history that exceeds its size within this time.
-const TRIM_TIME: Duration = Duration::from_secs(3);
-
 /// A dry run of more changes takes seconds. On RocksDB, it takes as long as their import.
 const MAX_CHECKED: u64 = 100_000;
 
-/// The clause which says that a rollback also reverts the writes of other clients.
-const ANY_CHANGES: &str = " and any changes of other clients since it began";
-
-/// The same for a rollback of moves.
-const AS_THEY_ARE: &str =
-    " and any changes of other clients since it began, except those to the moved keys";
+const NOT_KEPT: &str = "this cannot be undone: the history could not keep it";
 
 /// The command that reverts a change, or why there is none.
 pub(crate) enum Offer {
-    Undo(Undos),
-    /// Another command, with its purpose.
-    Command(String),
+    /// A command that is expected to work, after its purpose.
+    Undo(String),
     Warning(String),
     NoHistory,
 }
 
-/// Commands that revert a change, to paste into a shell as one line. Each runs only if the one before has succeeded.
-pub(crate) struct Undos {
-    /// What they achieve.
-    pub(crate) purpose: String,
-    /// The start of a command that reaches the same cluster.
-    pub(crate) program: String,
-    /// The arguments of each command.
-    pub(crate) steps: Vec<String>,
-    /// Whether they may fail. The offer is then a warning.
-    pub(crate) is_doubtful: bool,
-}
-
-impl Undos {
-    fn text(&self) -> String {
-        let mut commands = Vec::new();
-        for arguments in &self.steps {
-            // Only the first command asks. The Enter after its answer would decline a second question.
-            let yes = if commands.is_empty() { "" } else { " --yes" };
-            commands.push(format!("{}{yes} {arguments}", self.program));
-        }
-        format!("{}: {}", self.purpose, commands.join(" && "))
-    }
-}
-
 impl Offer {
-    fn undo(purpose: String, steps: Vec<String>, is_doubtful: bool, program: &str) -> Self {
-        Self::Undo(Undos {
-            purpose,
-            program: program.to_owned(),
-            steps,
-            is_doubtful,
-        })
-    }
-
-    /// Returns whether it has a command that is expected to work.
-    pub(crate) fn is_promised(&self) -> bool {
-        match self {
-            Self::Undo(undos) => !undos.is_doubtful,
-            Self::Command(_) => true,
-            Self::Warning(_) | Self::NoHistory => false,
-        }
-    }
-
     pub(crate) fn text(&self) -> String {
         match self {
-            Self::Undo(undos) => undos.text(),
-            Self::Command(text) | Self::Warning(text) => text.clone(),
+            Self::Undo(text) | Self::Warning(text) => text.clone(),
             Self::NoHistory => "this cannot be undone: the namespace keeps no history".to_owned(),
         }
     }
 
     pub(crate) fn print(&self, output: &Output) {
         // A namespace without a history is the user's choice, and no reason for a warning.
-        match self.is_promised() || matches!(self, Self::NoHistory) {
-            true => output.remark(self.text()),
-            false => output.caution(self.text()),
+        match self {
+            Self::Undo(_) | Self::NoHistory => output.remark(self.text()),
+            Self::Warning(_) => output.caution(self.text()),
         }
     }
 }
 
 /// The writes of a command in one namespace.
-pub(crate) struct Written<'a> {
-    pub(crate) namespace: &'a str,
-    /// Keys or prefixes whose common prefix covers all of it.
-    pub(crate) keys: &'a [Bytes],
-    /// Its first revision.
-    pub(crate) first: Revision,
-    pub(crate) extent: Extent,
-    /// The revision that has changed all keys, if the command has written collections and there is only one.
-    pub(crate) sole: Option<Revision>,
-}
-
-/// The revisions of a command.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Extent {
-    One,
-    /// Several, with this number of changes if it is known. Other clients may have written between them.
-    Several(Option<u64>),
-    /// The same for moves. Their undo takes each key back as it is now.
-    Moves(Option<u64>),
+pub(in crate::commands) struct Written<'a> {
+    /// Their revisions, and keys that cover them.
+    scope: Scope<'a>,
+    keys: u64,
+    /// Whether a further transaction may be stored.
+    is_in_doubt: bool,
 }
 
 impl<'a> Written<'a> {
     /// Returns what a writer has changed in a namespace, if a write was confirmed.
-    pub(crate) fn of(namespace: &'a str, progress: &'a Progress) -> Option<Self> {
-        let (first, last) = progress.revisions?;
+    pub(in crate::commands) fn of(namespace: &'a str, progress: &Progress) -> Option<Self> {
+        let prefix = common_prefix(progress.touched.bounds.as_ref()?);
+        Self::within(Scope::new(namespace, None, Some(&prefix)), progress)
+    }
 
-        // A collection may have taken several changes.
-        let is_counted = progress.touched.collections.count == 0 && !progress.is_in_doubt();
-        let extent = match is_counted && first == last {
-            true => Extent::One,
-            false => Extent::Several(is_counted.then_some(progress.written + progress.deleted)),
-        };
-
-        // The undo of the revision that has renamed a draft would only give it that name again.
-        let is_sole = first == last && progress.first_draft.is_none() && !progress.is_in_doubt();
-
-        Some(Self {
-            namespace,
-            keys: progress.touched.bounds.as_ref()?,
-            // A rollback must not stop between a draft and its key, or it would give the key the name of the draft.
-            first: progress.first_draft.map_or(first, |draft| draft.min(first)),
-            extent,
-            sole: (!is_counted && is_sole).then_some(last),
+    /// Returns the same for a scope that has all of those keys.
+    pub(in crate::commands) fn within(mut scope: Scope<'a>, progress: &Progress) -> Option<Self> {
+        scope.target.revisions.clone_from(&progress.revisions);
+        progress.revision().map(|_| Self {
+            scope,
+            keys: progress.written + progress.deleted,
+            is_in_doubt: progress.is_in_doubt(),
         })
     }
 
-    /// Returns how to revert it.
-    pub(crate) async fn offer(&self, client: &Client, invocation: &Invocation) -> Option<Offer> {
-        // The prefix lets the command work with a token that is restricted to it.
-        let scope = Scope::new(self.namespace, None, Some(&common_prefix(self.keys)));
-        self.check(scope, None, client, invocation).await
-    }
-
-    /// Returns how to revert it within a key or prefix. A rollback fails if a key is written after revision `last`.
-    pub(crate) async fn guarded_offer(
-        &self,
-        target: WatchTarget,
-        last: Revision,
+    /// Returns how to revert the writes.
+    pub(in crate::commands) async fn offer(
+        mut self,
         client: &Client,
         invocation: &Invocation,
     ) -> Option<Offer> {
-        let namespace = self.namespace;
-        let scope = Scope { namespace, target };
-        self.check(scope, Some(last), client, invocation).await
-    }
-
-    async fn check(
-        &self,
-        scope: Scope<'_>,
-        last: Option<Revision>,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<Offer> {
-        let offer = self
-            .check_extent(scope.clone(), last, client, invocation)
-            .await;
-        let Some(sole) = self
-            .sole
-            .filter(|_| matches!(offer, Some(Offer::Warning(_))))
-        else {
-            return offer;
-        };
-
-        // A rollback removes no collection. The undo of one revision does, to bring back what that has overwritten.
-        let as_one = Written {
-            first: sole,
-            extent: Extent::One,
-            ..*self
-        };
-        let other = as_one.check_extent(scope, last, client, invocation).await;
-        other.filter(Offer::is_promised).or(offer)
-    }
-
-    async fn check_extent(
-        &self,
-        scope: Scope<'_>,
-        last: Option<Revision>,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<Offer> {
-        // A refused request would accuse the user in the audit log. The grants may cover each key, but not their common prefix.
+        // A refused request would accuse the user in the audit log. The grants may cover each key, but not their common
+        // prefix.
         let sender = client.read(WhoAmI, Consistency::Linearizable).await.ok();
-        let may_describe = sender
-            .as_ref()
-            .is_some_and(|sender| sender.may_describe(self.namespace));
-        let uncovered =
-            sender.filter(|sender| !sender.may_write(scope.namespace, scope.target.prefix()));
-
-        let (first, before) = (self.first, self.first.saturating_sub(1));
-        let (changes, options) = match self.extent {
-            Extent::One => (
-                Changes::Revision(Some(first)),
-                format!("--revision {first}"),
-            ),
-            Extent::Several(_) | Extent::Moves(_) => {
-                if may_describe {
-                    let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
-                }
-                let guard = last.map(|last| format!(" --unless-changed-since {last}"));
-                let options = format!("--to {before}{}", guard.unwrap_or_default());
-                (Changes::After(before.into()), options)
-            }
-        };
-        let (program, steps) = (
-            invocation.program(),
-            vec![scope.arguments("undo", &options)],
+        let (namespace, first) = (
+            self.scope.namespace,
+            *self.scope.target.revisions.first()?.start(),
         );
-
-        if let Extent::Several(Some(changes)) | Extent::Moves(Some(changes)) = self.extent
-            && changes > MAX_CHECKED
-            && uncovered.is_none()
-            && may_describe
-            // Otherwise the dry run fails at once, and tells why.
-            && let Ok(Some(history)) = client.namespace(self.namespace).describe_history().await
-            && history.oldest < first
+        let widest = sender.as_ref().map(|sender| widest(&self.scope, sender));
+        if let Some((sender, widest)) = sender.as_ref().zip(widest.as_ref())
+            && !self
+                .scope
+                .target
+                .prefixes()
+                .all(|prefix| sender.may_write(namespace, prefix))
         {
-            let others = match self.extent {
-                Extent::Moves(_) => AS_THEY_ARE,
-                Extent::One | Extent::Several(_) => ANY_CHANGES,
-            };
-            let purpose = format!("to revert this{others}, try");
-            return Some(Offer::undo(purpose, steps, false, program));
-        }
-        let undo = Undo {
-            scope,
-            changes,
-            newer: None,
-            unchanged_since: None,
-        };
-        let not_kept = "this cannot be undone: the history could not keep it".to_owned();
-        if let Some(sender) = uncovered {
-            return match self
-                .by_grant(&undo, &sender, &options, client, invocation)
-                .await
-            {
-                Ok((preview, steps)) => judge(&preview, self.extent, steps, program),
-                Err(Error::RevisionUnavailable { .. }) => Some(Offer::Warning(not_kept)),
-                Err(Error::NoHistory { .. }) => Some(Offer::NoHistory),
-                Err(error) => {
-                    let cause = Failure::from(error).cause();
-                    Some(Offer::Warning(format!(
-                        "cannot check the history ({cause})"
-                    )))
-                }
-            };
+            self.scope = widest.clone();
         }
 
-        let warning = match undo.plan(client, invocation).await {
-            Ok(Plan { preview, .. }) => {
-                // A rollback never removes a collection, but the undo of one revision does.
-                if changed(&preview.effects) == 0
-                    && let Some(way) = undo
-                        .way_to_collection(&preview.notes, client, invocation)
-                        .await
-                {
-                    return Some(Offer::Warning(format!(
-                        "this can only be undone key by key; {way}"
+        // The leader is about to trim a history that exceeds its size. A dry run would still find the changes.
+        let may_ask = self.keys > 1 && sender.is_some_and(|sender| sender.may_describe(namespace));
+        if may_ask && let Ok(Some(history)) = client.namespace(namespace).describe_history().await {
+            if history
+                .reach
+                .map_or(history.oldest, |reach| reach.oldest.max(history.oldest))
+                >= first
+            {
+                return Some(Offer::Warning(NOT_KEPT.to_owned()));
+            }
+            if self.keys > MAX_CHECKED {
+                let command = self.command(client, invocation).await;
+                return Some(Offer::Undo(format!(
+                    "to revert this{}, try: {command}",
+                    self.except(0)
+                )));
+            }
+        }
+
+        // A key may only move back together with another one, which is outside of the scope.
+        let mut preview = preview(&self.scope, client, invocation).await;
+        if let (Ok(narrow), Some(widest)) = (&preview, widest)
+            && narrow.effects.skipped > 0
+            && let Ok(whole) = self::preview(&widest, client, invocation).await
+            && whole.effects.skipped < narrow.effects.skipped
+        {
+            (self.scope, preview) = (widest, Ok(whole));
+        }
+
+        let command = self.command(client, invocation).await;
+        self.judge(preview, &command)
+    }
+
+    /// Returns the undo. It joins the revisions into one range, if nobody else has changed its keys between them.
+    async fn command(&self, client: &Client, invocation: &Invocation) -> String {
+        let mut scope = self.scope.clone();
+        if let own @ [first, .., last] = &self.scope.target.revisions[..] {
+            let gaps = own
+                .windows(2)
+                .map(|pair| pair[0].end() + 1..=pair[1].start() - 1);
+            let between = scope.target.clone().of_revisions(gaps);
+            let others = client
+                .namespace(scope.namespace)
+                .history_of(between)
+                .limit(1)
+                .await;
+            if others.is_ok_and(|page| page.changes.is_empty() && page.next.is_none()) {
+                scope.target.revisions = vec![*first.start()..=*last.end()];
+            }
+        }
+        scope.command(invocation.program(), "undo", "")
+    }
+
+    /// Returns the clause for what the undo leaves out.
+    fn except(&self, skipped: u64) -> String {
+        let keys = (skipped > 0).then(|| counted(skipped, "key"));
+        let doubt = self.is_in_doubt.then(|| "the last transaction".to_owned());
+        match &Vec::from_iter(keys.into_iter().chain(doubt))[..] {
+            [] => String::new(),
+            parts => format!(", except for {}", parts.join(" and ")),
+        }
+    }
+
+    /// Returns what can be promised of an undo with this preview.
+    fn judge(&self, preview: Result<UndoPreview, Error>, command: &str) -> Option<Offer> {
+        let warning = match preview {
+            Ok(preview) => match (changed(&preview.effects), preview.effects.skipped) {
+                (0, 0) => return None,
+                (0, _) => "this cannot be undone: none of the keys can be restored".to_owned(),
+                (_, skipped) if preview.is_at_risk => {
+                    format!(
+                        "{AT_RISK}; to revert this{}, try at once: {command}",
+                        self.except(skipped)
+                    )
+                }
+                (_, skipped) => {
+                    return Some(Offer::Undo(format!(
+                        "to revert this{}: {command}",
+                        self.except(skipped)
                     )));
                 }
-                let by_other_names =
-                    self.by_other_names(&undo, &preview, &options, client, invocation);
-                return by_other_names
-                    .await
-                    .or_else(|| judge(&preview, self.extent, steps, program));
-            }
-            Err(Error::RevisionUnavailable { .. }) => not_kept,
+            },
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
+            Err(Error::RevisionUnavailable { .. }) => NOT_KEPT.to_owned(),
             Err(Error::UndoConflict { later, .. }) => {
                 format!("this cannot be undone as a whole: revision {later} changed a key again")
             }
@@ -312,181 +202,57 @@ impl<'a> Written<'a> {
                     Exit::LIMIT => "an undo would fail now",
                     _ => "cannot check the history",
                 };
-                let purpose = format!("{problem} ({}); to revert this later, try", failure.cause());
-                return Some(Offer::undo(purpose, steps, true, program));
+                format!(
+                    "{problem} ({}); to revert this later, try: {command}",
+                    failure.cause()
+                )
             }
         };
         Some(Offer::Warning(warning))
     }
-
-    /// Returns a command for the names that keep keys from moving back, if that reverts everything.
-    ///
-    /// The undo of an overwriting move also refills the new name. Only an undo that covers that name empties it again.
-    async fn by_other_names(
-        &self,
-        narrow: &Undo<'_>,
-        preview: &UndoPreview,
-        options: &str,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<Offer> {
-        let taken = Vec::from_iter(preview.notes.iter().filter_map(taken_name));
-        let namespace = &taken
-            .first()
-            .filter(|_| self.extent == Extent::One)?
-            .namespace;
-        let mut keys = Vec::from_iter(taken.iter().map(|name| name.key.clone()));
-
-        // The command must also cover the keys that have not moved.
-        let reverted = changed(&preview.effects);
-        if reverted > 0 {
-            if namespace != self.namespace {
-                return None;
-            }
-            keys.push(narrow.scope.target.prefix().clone());
-        }
-
-        let other = Undo {
-            scope: Scope::new(namespace, None, Some(&common_prefix(&keys))),
-            ..*narrow
-        };
-        let prefix = other.scope.target.prefix();
-        if !client
-            .is_allowed(|sender| sender.may_write(namespace, prefix))
-            .await
-        {
-            return None;
-        }
-
-        let whole = other.plan(client, invocation).await.ok()?.preview;
-        if whole.effects.skipped > 0 || changed(&whole.effects) < reverted + preview.effects.skipped
-        {
-            return None;
-        }
-
-        let steps = vec![other.scope.arguments("undo", options)];
-        judge(&whole, self.extent, steps, invocation.program())
-    }
-
-    /// Splits an undo into one for each of the user's grants that has some of the changes. Returns the sum of their
-    /// previews, and the arguments of each.
-    async fn by_grant(
-        &self,
-        whole: &Undo<'_>,
-        sender: &Sender,
-        options: &str,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Result<(UndoPreview, Vec<String>), Error> {
-        let user = sender.user.as_ref().map(|(name, _)| name);
-        let (mut sum, mut steps) = (UndoPreview::default(), Vec::new());
-
-        for prefix in granted_prefixes(&sender.grants, &whole.scope) {
-            let part = Undo {
-                scope: Scope::new(self.namespace, None, Some(&prefix)),
-                ..*whole
-            };
-            let preview = match part.plan(client, invocation).await {
-                Err(Error::ChangeNotFound { .. }) => continue,
-                plan => plan?.preview,
-            };
-
-            // A rollback of a prefix without own changes would revert only those of other clients.
-            let is_own = preview
-                .authors
-                .iter()
-                .any(|(author, _)| author.as_ref() == user);
-            if !is_own {
-                continue;
-            }
-            sum.changes += preview.changes;
-            sum.is_at_risk |= preview.is_at_risk;
-            sum.effects.restored += changed(&preview.effects);
-            sum.effects.skipped += preview.effects.skipped;
-
-            if changed(&preview.effects) > 0 {
-                steps.push(part.scope.arguments("undo", options));
-            }
-        }
-        Ok((sum, steps))
-    }
-
-    /// Waits while the history is about to drop the first change. A preview would still find it.
-    async fn trimmed(&self, client: &Client) {
-        let space = client.namespace(self.namespace);
-        while let Ok(Some(history)) = space.describe_history().await
-            && history.oldest < self.first
-            && history
-                .reach
-                .is_some_and(|reach| reach.oldest >= self.first)
-        {
-            sleep(PROGRESS).await;
-        }
-    }
 }
 
-/// Returns the old name of a key, if a note says that it has another value now.
-fn taken_name(note: &UndoNote) -> Option<&KeyName> {
-    match note {
-        UndoNote::CannotMoveBack {
-            moved: Moved::From(old),
-            obstacle: MoveObstacle::Taken,
-            ..
-        } => old.as_ref(),
-        _ => None,
+/// Previews the undo of a scope as its command would.
+async fn preview(
+    scope: &Scope<'_>,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<UndoPreview, Error> {
+    let mut undo = Undo {
+        scope: scope.clone(),
+        changes: Changes::Listed,
+        newer: None,
+        unchanged_since: None,
+    };
+    if let [only] = &scope.target.revisions[..]
+        && only.start() == only.end()
+    {
+        undo.scope.target.revisions.clear();
+        undo.changes = Changes::Revision(Some(*only.start()));
     }
+    Ok(undo.plan(client, invocation).await?.preview)
 }
 
-/// Returns the prefixes within the keys of an undo that some grants let a user write. None contains another.
-fn granted_prefixes(grants: &[Grant], scope: &Scope<'_>) -> Vec<Bytes> {
+/// Returns the revisions of a scope with all keys that a user may write.
+fn widest<'a>(scope: &Scope<'a>, sender: &Sender) -> Scope<'a> {
+    let namespace = scope.namespace;
     let mut prefixes = Vec::new();
-    for grant in grants {
+    for grant in &sender.grants {
         if let Grant::Write(granted) = grant
-            && granted.reaches(scope.namespace)
-            && scope.target.includes(granted.prefix().as_bytes())
+            && granted.reaches(namespace)
         {
-            prefixes.push(Bytes::from(granted.prefix().to_owned()));
+            prefixes.push(granted.prefix().as_bytes());
         }
     }
-
-    prefixes.sort();
+    prefixes.sort_unstable();
     prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
-    prefixes
-}
 
-/// Returns what can be promised of some undos with this preview.
-fn judge(
-    preview: &UndoPreview,
-    extent: Extent,
-    steps: Vec<String>,
-    program: &str,
-) -> Option<Offer> {
-    let except = match (changed(&preview.effects), preview.effects.skipped) {
-        (0, 0) => return None,
-        (0, _) => {
-            return Some(Offer::Warning(
-                "this cannot be undone: none of the keys can be restored".to_owned(),
-            ));
-        }
-        (_, 0) => String::new(),
-        (_, skipped) => format!(", except for {}", counted(skipped, "key")),
+    let mut target = match sender.may_write(namespace, b"") {
+        true => Scope::new(namespace, None, None).target,
+        false => ChangeSelection::matching(prefixes.into_iter().map(glob::of_prefix)),
     };
-    let others = match extent {
-        Extent::Several(Some(own)) if preview.changes > own => {
-            format!(
-                " and {} of other clients",
-                counted(preview.changes - own, "change")
-            )
-        }
-        Extent::Several(None) => ANY_CHANGES.to_owned(),
-        Extent::Moves(own) if own.is_none_or(|own| preview.changes > own) => AS_THEY_ARE.to_owned(),
-        _ => String::new(),
-    };
-    let purpose = match preview.is_at_risk {
-        true => format!("{AT_RISK}; to revert this{others}{except}, try at once"),
-        false => format!("to revert this{others}{except}"),
-    };
-    Some(Offer::undo(purpose, steps, preview.is_at_risk, program))
+    target.revisions.clone_from(&scope.target.revisions);
+    Scope { namespace, target }
 }
 
 /// Offers to revert a revision that changed these keys, or keys with these prefixes.
@@ -498,15 +264,12 @@ pub(crate) async fn revert_keys(
     invocation: &Invocation,
 ) {
     let scope = Scope::new(namespace, None, Some(&common_prefix(keys)));
-    let key = keys.first().cloned().unwrap_or_default();
-    revert(scope, key, revision, client, invocation).await;
+    revert(scope, revision, client, invocation).await;
 }
 
-/// Prints the command that reverts a revision, or why a history that is on does not allow it. `permitted` is
-/// a key or prefix that the user has written.
+/// Prints the command that reverts a revision, or why a history that is on does not allow it.
 pub(super) async fn revert(
-    scope: Scope<'_>,
-    permitted: Bytes,
+    mut scope: Scope<'_>,
     revision: Revision,
     client: &Client,
     invocation: &Invocation,
@@ -515,14 +278,14 @@ pub(super) async fn revert(
     if invocation.output.is_quiet() {
         return;
     }
+
+    scope.target.revisions = vec![revision..=revision];
     let written = Written {
-        namespace: scope.namespace,
-        keys: &[permitted],
-        first: revision,
-        extent: Extent::One,
-        sole: None,
+        scope,
+        keys: 1,
+        is_in_doubt: false,
     };
-    match written.check(scope, None, client, invocation).await {
+    match written.offer(client, invocation).await {
         None | Some(Offer::NoHistory) => {}
         Some(offer) => offer.print(&invocation.output),
     }
@@ -567,10 +330,7 @@ mod tests {
 
     #[test]
     fn a_key_with_a_dash_is_no_option() {
-        let scope = Scope {
-            namespace: "my app",
-            target: WatchTarget::Key("-y".into()),
-        };
+        let scope = Scope::new("my app", Some(&"-y".into()), None);
         let expected = "raftctl undo 'my app' --revision 7 -- -y";
         assert_eq!(scope.command("raftctl", "undo", "--revision 7"), expected);
     }
@@ -579,17 +339,18 @@ mod tests {
     fn an_undo_at_risk_is_not_promised() {
         let mut preview = UndoPreview::default();
         preview.effects.restored = 1;
-        let offer = |preview: &UndoPreview| {
-            let steps = vec!["undo a".to_owned(), "undo b".to_owned()];
-            judge(preview, Extent::One, steps, "raftctl").unwrap()
+        let scope = Scope::new("app", None, None);
+        let written = Written {
+            scope,
+            keys: 1,
+            is_in_doubt: true,
         };
-        assert!(offer(&preview).is_promised());
-        assert_eq!(
-            offer(&preview).text(),
-            "to revert this: raftctl undo a && raftctl --yes undo b"
+        let offer = |preview: &UndoPreview| written.judge(Ok(preview.clone()), "undo").unwrap();
+        assert!(
+            matches!(offer(&preview), Offer::Undo(text) if text == "to revert this, except for the last transaction: undo")
         );
 
         preview.is_at_risk = true;
-        assert!(!offer(&preview).is_promised());
+        assert!(matches!(offer(&preview), Offer::Warning(_)));
     }
 }

@@ -61,13 +61,10 @@ pub(super) async fn note_shapes(
 }
 
 /// Returns how the value changes, if the undo changes only one key. The preview also works without it.
-///
-/// `is_one_change` tells whether it reverts only the last change that the revision made to the key.
 pub(super) async fn sample_of_revision(
     client: &Client,
     namespace: &str,
     plan: &UndoReply,
-    is_one_change: bool,
 ) -> Sample {
     let key = plan.keys.iter().find(|(_, effect)| !effect.is_skip());
     let Some((key, _)) = key.filter(|_| changed(plan) == 1) else {
@@ -76,11 +73,7 @@ pub(super) async fn sample_of_revision(
 
     let request = client.namespace(namespace).key_history(key.clone());
     let page = request.revision(plan.undone).with_values().await;
-    let mut page = page.unwrap_or_default();
-    if is_one_change {
-        page.changes.truncate(1);
-        page.next = None;
-    }
+    let page = page.unwrap_or_default();
 
     // A transaction may have changed the key more than once, so take its last and its first change. The page starts
     // with the newest one. Show no sample if changes or values are missing.
@@ -111,7 +104,7 @@ pub(super) async fn sample_of_revision(
     Sample::from([(key.clone(), lines)])
 }
 
-/// Returns how an undo to a moment changes its first keys. The preview also works without it.
+/// Returns how an undo of several revisions changes its first keys. The preview also works without it.
 pub(super) async fn sample_of_moment(
     client: &Client,
     scope: &Scope<'_>,
@@ -123,9 +116,11 @@ pub(super) async fn sample_of_moment(
     } else {
         SAMPLE
     };
+    let listed = scope.target.revisions.first();
+    let from = listed.map_or(plan.undone, |first| first.start() - 1);
     let request = client
         .namespace(scope.namespace)
-        .diff_of(scope.target.clone(), plan.undone);
+        .diff_of(scope.target.clone(), from);
     // Skipped keys may lie between those that are shown.
     let request = request
         .to(plan.revision)
@@ -141,7 +136,7 @@ pub(super) async fn sample_of_moment(
     let mut reader = Reader::new(client, scope.namespace, Consistency::Linearizable);
     let mut sample = Sample::new();
     for it in differences.await {
-        let types = reader.difference(&it, plan.undone).await.reversed();
+        let types = reader.difference(&it, from).await.reversed();
         let mut lines = shortened(diff::entries(it.after.as_ref(), it.before.as_ref()), limit);
         lines.extend(types.change().as_deref().map(diff::note));
         sample.insert(it.key, lines);
@@ -171,8 +166,9 @@ fn shortened(mut lines: Vec<Line>, limit: usize) -> Vec<Line> {
     lines
 }
 
-/// Returns the plan of an undo to a moment for people. `diff` is the command that shows all changes.
-pub(super) fn plan_of_moment(
+/// Returns the plan of an undo of several revisions for people. `diff` is the command that shows all changes.
+pub(super) fn plan_of_several(
+    title: &str,
     preview: &UndoPreview,
     sample: &Sample,
     diff: &str,
@@ -180,7 +176,7 @@ pub(super) fn plan_of_moment(
 ) -> String {
     let (plan, color) = (&preview.effects, style.color);
 
-    let mut text = format!("To go back to revision {}:\n", plan.undone);
+    let mut text = format!("{title}:\n");
     for (key, effect) in first_keys(plan) {
         let effect = tone(*effect).paint(effect.as_str(), color);
         text += &format!("{effect}  {}\n", Tone::Accent.paint(&escape(key), color));
@@ -258,12 +254,11 @@ fn changed_keys(plan: &UndoReply, style: Style) -> String {
     text
 }
 
-pub(super) fn summary(reply: &UndoReply, verb: &str) -> String {
+pub(super) fn summary(reply: &UndoReply, done: &str) -> String {
     let counts: String = undo::summary(reply)
         .map(|(name, count)| format!("  {name} {}", grouped(count)))
         .collect();
-    let (undone, revision) = (reply.undone, reply.revision);
-    format!("OK  {verb} revision {undone}{counts}  revision {revision}\n")
+    format!("OK  {done}{counts}  revision {}\n", reply.revision)
 }
 
 pub(super) fn record(namespace: &str, reply: &UndoReply, is_dry_run: bool) -> Record {

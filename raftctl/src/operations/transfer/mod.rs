@@ -47,7 +47,7 @@ use tokio::time::timeout;
 use crate::output::Output;
 pub(crate) use change::{Action, Change, Guard, OnConflict, Outcome, Report, Rules, lifetime_of};
 pub(crate) use cluster::Destination;
-pub(crate) use progress::{Collections, Progress};
+pub(crate) use progress::Progress;
 pub(crate) use writer::Writer;
 
 /// How long to retry while the cluster does not respond, unless the user sets a timeout.

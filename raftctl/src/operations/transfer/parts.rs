@@ -11,7 +11,7 @@ use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
     protocol::Step,
-    types::{AddItems, Condition, Delete, Lifetime, LoadFilter, MAX_KEY_BYTES, PutReply, Revision},
+    types::{AddItems, Condition, Delete, Lifetime, LoadFilter, PutReply, Revision, draft_of},
 };
 
 use super::{
@@ -51,11 +51,9 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Chooses a name that no key has. It begins like the key, so that the same grants cover it.
+    /// Chooses a name that no key has.
     fn new(key: &[u8]) -> Self {
-        let suffix = format!(":loading:{:016x}", rand::random::<u64>());
-        let kept = key.len().min(MAX_KEY_BYTES - suffix.len());
-        let name = [&key[..kept], suffix.as_bytes()].concat().into();
+        let name = draft_of(key, rand::random());
         Self { name, revision: 0 }
     }
 }
@@ -188,7 +186,7 @@ impl<C: Cluster> Writer<'_, C> {
             .take_if(|_| is_refused && draft.revision == 0);
 
         draft.revision = added?;
-        self.progress.first_draft.get_or_insert(draft.revision);
+
         self.enter(change, Stage::Draft(draft.clone()));
 
         match is_last(item) {
@@ -231,7 +229,7 @@ impl<C: Cluster> Writer<'_, C> {
         let transaction = self.builder().publish(change, draft);
         if let Attempt::Settled(outcome) = self.commit(transaction, changes).await? {
             self.unfinished = None;
-            self.progress.last_draft = Some(draft.name.clone());
+
             return Ok(Attempt::Settled(outcome));
         }
 
@@ -336,11 +334,8 @@ impl<C: Cluster> Writer<'_, C> {
             steps: vec![Step::Delete(delete), Step::AddItems(create)],
         };
 
-        // The filter counts as a collection when its first part is stored.
-        let collections = self.progress.touched.collections.clone();
         let request = cluster.commit(transaction, &destination);
         let committed = self.with_doubt(slice::from_ref(change), request).await?;
-        self.progress.touched.collections = collections;
 
         if let Some(committed) = committed {
             self.progress.add_revision(committed.revision);

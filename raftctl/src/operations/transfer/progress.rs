@@ -1,25 +1,20 @@
 //! What a writer has done so far. It is up to date whenever the writer waits, so a command may stop at any time.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use common::types::Revision;
 
 use super::change::{Action, Change};
 use crate::formats::shape::is_names_key;
 
-/// The most collections that are noted by name.
-const NAMED_COLLECTIONS: usize = 10;
-
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     /// The number of keys that were written or moved.
     pub(crate) written: u64,
     pub(crate) deleted: u64,
-    /// The first and the last revision that has changed a key.
-    pub(crate) revisions: Option<(Revision, Revision)>,
-    /// The first revision that has written a draft.
-    pub(crate) first_draft: Option<Revision>,
-    /// The name that the last large collection had as a draft.
-    pub(crate) last_draft: Option<Bytes>,
+    /// The revisions that have changed a key, in ascending order.
+    pub(crate) revisions: Vec<RangeInclusive<Revision>>,
     pub(crate) created_namespace: bool,
     /// All lines of the source up to this one have their outcome.
     pub(crate) line: u64,
@@ -33,23 +28,15 @@ pub(crate) struct Progress {
 pub(crate) struct Touched {
     /// The lowest and the highest one.
     pub(crate) bounds: Option<[Bytes; 2]>,
-    pub(crate) collections: Collections,
+
     /// Whether one records the [shape](crate::formats::shape) of imported settings.
     pub(crate) has_names: bool,
-}
-
-/// Collections and Bloom filters.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Collections {
-    /// The names of the first ones.
-    pub(crate) named: Vec<Bytes>,
-    pub(crate) count: u64,
 }
 
 impl Progress {
     /// Returns the last revision that has changed a key.
     pub(crate) fn revision(&self) -> Option<Revision> {
-        self.revisions.map(|(_, last)| last)
+        self.revisions.last().map(|range| *range.end())
     }
 
     pub(crate) fn is_in_doubt(&self) -> bool {
@@ -63,8 +50,10 @@ impl Progress {
     }
 
     pub(super) fn add_revision(&mut self, revision: Revision) {
-        let first = self.revisions.map_or(revision, |(first, _)| first);
-        self.revisions = Some((first, revision));
+        match self.revisions.last_mut() {
+            Some(last) if last.end() + 1 == revision => *last = *last.start()..=revision,
+            _ => self.revisions.push(revision..=revision),
+        }
     }
 
     /// Counts the changes of a transaction, except for a number of writes that the cluster has refused.
@@ -103,18 +92,6 @@ impl Touched {
             }
 
             self.has_names |= is_names_key(key);
-            if change.has_parts() && !change.item.is_block() {
-                self.collections.add(key);
-            }
-        }
-    }
-}
-
-impl Collections {
-    fn add(&mut self, key: &Bytes) {
-        self.count += 1;
-        if self.named.len() < NAMED_COLLECTIONS {
-            self.named.push(key.clone());
         }
     }
 }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use common::{
     protocol::{MoveKey, Mutation, OnCollection, Step, TypedPut},
     types::{
-        Comparison, Condition, Delete, Get, KeyName, Lifetime, Operator, Put, Rename, Revision,
-        Target, Touch, TouchWhen,
+        Comparison, Condition, Delete, Get, KeyName, Lifetime, MAX_LOCK_VALUE_BYTES, Operator, Put,
+        Rename, Revision, Target, Touch, TouchWhen,
     },
 };
 
@@ -183,6 +183,8 @@ fn condition_for(change: &Change, count: usize) -> Option<Condition> {
         return None;
     }
     match change.guard {
+        // That is how clients take a lock, which no undo reverts.
+        Guard::ABSENT if count == 1 && change.item.value.len() <= MAX_LOCK_VALUE_BYTES => None,
         Guard::ABSENT => Some(Condition::Absent),
         Guard::Is(revision) if count == 1 => Some(Condition::Revision(revision)),
         Guard::Is(_) | Guard::NotAfter(_) | Guard::Any => None,

@@ -1,9 +1,13 @@
 //! Sends changes, and splits them until each has an outcome.
 
+use std::{sync::Arc, time::Duration};
+
 use common::{
     Client, Error,
     types::{Entry, Get, Revision},
 };
+
+use tokio::{sync::Mutex, time::timeout};
 
 use super::{
     change::{Action, Change, Guard, Outcome, Report, Rules, is_too_large},
@@ -21,6 +25,24 @@ pub(crate) struct Writer<'a, C = Client> {
     pub(super) progress: Progress,
     /// The key whose further parts follow.
     pub(super) unfinished: Option<Unfinished>,
+    /// It is locked while a change is on its way.
+    in_flight: Arc<Mutex<()>>,
+}
+
+/// Stops a writer between two requests. So the outcome of each is known, and an undo can name it.
+pub(crate) struct Pause(Arc<Mutex<()>>);
+
+impl Pause {
+    /// A user who has pressed Ctrl-C does not wait longer for a reply.
+    const PATIENCE: Duration = Duration::from_secs(2);
+
+    /// Waits for an event, and then for the reply to the request that is on its way. The caller drops the writing then.
+    pub(crate) async fn after<T>(self, event: impl Future<Output = T>) -> T {
+        let event = event.await;
+        // The lock is fair, so the writer starts no further request.
+        let _ = timeout(Self::PATIENCE, self.0.lock()).await;
+        event
+    }
 }
 
 /// What follows from one attempt to write some changes.
@@ -40,7 +62,12 @@ impl<'a, C: Cluster> Writer<'a, C> {
             destination,
             progress: Progress::default(),
             unfinished: None,
+            in_flight: Arc::default(),
         }
+    }
+
+    pub(crate) fn pause(&self) -> Pause {
+        Pause(self.in_flight.clone())
     }
 
     pub(crate) fn progress(&self) -> &Progress {
@@ -295,6 +322,7 @@ impl<'a, C: Cluster> Writer<'a, C> {
         changes: &[Change],
         request: impl Future<Output = Result<Option<T>, Error>>,
     ) -> Result<Option<T>, Error> {
+        let _in_flight = self.in_flight.lock().await;
         let touched_before = self.progress.touched.clone();
         self.progress.touched.add(changes);
         self.progress.begin_doubt(changes);

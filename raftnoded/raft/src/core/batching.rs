@@ -12,6 +12,9 @@
 //! batches from the queue, stamps them with the time, and passes them to openraft. The state machine answers each
 //! [caller](crate::types::caller) directly.
 //!
+//! A write with several actions takes one log entry for each. Its [continuations](state_machine::continuations) follow
+//! it in the same batch, and the last of them answers the caller.
+//!
 //! # Overlapping batches
 //!
 //! If the members are far apart, several batches [overlap](raftnoded_base::process::overlap). So do large batches, which
@@ -58,7 +61,7 @@ use crate::{
     },
 };
 
-/// The most writes in one batch.
+/// A batch takes no further write once it has this many log entries.
 const MAX_BATCH: usize = 4096;
 
 /// Bytes that a waiting write takes besides its command, approximately.
@@ -187,7 +190,9 @@ impl Queue {
         let mut batch = Vec::with_capacity(writes.slots.len().min(MAX_BATCH));
         let mut bytes = 0;
 
-        while batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
+        let mut entries = 0;
+
+        while entries < MAX_BATCH && bytes < BATCH_BYTES {
             if overlaps && writes.starts_with_rehearsal() {
                 break;
             }
@@ -195,6 +200,7 @@ impl Queue {
             match writes.slots.pop_front() {
                 Some((_, Some(write))) => {
                     bytes += write.command.len();
+                    entries += 1 + state_machine::continuations(&write.command);
                     batch.push(write);
                 }
                 Some((_, None)) => writes.gaps -= 1,
@@ -564,17 +570,25 @@ async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) -> impl Future<Ou
     let (unfinished, end) = oneshot::channel();
     let unfinished = Arc::new(unfinished);
 
-    let writes = batch.into_iter().map(|write| {
-        let command = match write.command.len() {
+    let mut entries = Vec::with_capacity(batch.len());
+    for write in batch {
+        let count = state_machine::continuations(&write.command);
+        let mut command = match write.command.len() {
             length @ ..SHARED_BYTES => shared.split_to(length),
             _ => write.command.into(),
         };
+
+        if count > 0 {
+            let continuation = Bytes::from(state_machine::continuation_of(&command));
+            entries.push((Proposal(mem::replace(&mut command, continuation)), None));
+            entries.extend((1..count).map(|_| (Proposal(command.clone()), None)));
+        }
         let responder = Responder::new(write.caller, &unfinished);
-        (Proposal(command), Some(responder))
-    });
+        entries.push((Proposal(command), Some(responder)));
+    }
 
     // An error needs no handling: the responders are dropped, which wakes their callers.
-    let _ = raft.write_many(writes).await;
+    let _ = raft.write_many(entries).await;
     end.map(drop)
 }
 

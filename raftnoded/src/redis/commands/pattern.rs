@@ -1,6 +1,7 @@
-//! Patterns with `*`, `?`, `[a-z]`, `[^a]` and `\`, as in Redis.
+//! The [patterns](glob) in commands, with a limit on their work.
 
 use bytes::Bytes;
+use common::glob;
 
 use super::Reply;
 
@@ -33,71 +34,14 @@ impl Pattern {
 
     /// Returns what each match starts with.
     pub(crate) fn prefix(&self) -> Bytes {
-        let special = |byte: &u8| b"*?[\\".contains(byte);
-        let length = self.bytes.iter().position(special);
-        self.bytes.slice(..length.unwrap_or(self.bytes.len()))
+        self.bytes.slice_ref(glob::prefix(&self.bytes))
     }
 
-    /// Returns whether a text matches. After a mismatch, only the last `*` is tried again.
+    /// Returns whether a text matches.
     pub(crate) fn matches(&mut self, text: &[u8]) -> Result<bool, Reply> {
         // Unused steps do not add up, so no single text takes long.
         self.steps_left = self.steps_left.min(BASE_STEPS) + STEPS_PER_BYTE * (text.len() + 1);
-        let (pattern, mut at, mut read) = (&self.bytes[..], 0, 0);
-        let mut last_star = None;
-        loop {
-            let is_star = pattern.get(at) == Some(&b'*');
-            let (length, is_match) = match text.get(read) {
-                _ if is_star => (1, true),
-                Some(byte) => matches_one(&pattern[at..], *byte),
-                None => return Ok(at == pattern.len()),
-            };
-            let left = self.steps_left.checked_sub(length);
-            self.steps_left = left.ok_or_else(Reply::too_slow)?;
-            if is_star {
-                at += 1;
-                if at == pattern.len() {
-                    return Ok(true);
-                }
-                last_star = Some((at, read));
-            } else if is_match {
-                (at, read) = (at + length, read + 1);
-            } else if let Some((after, skipped)) = last_star {
-                last_star = Some((after, skipped + 1));
-                (at, read) = (after, skipped + 1);
-            } else {
-                return Ok(false);
-            }
-        }
-    }
-}
-
-/// Compares one byte with the start of a pattern. Returns the length of that part, and whether it matches.
-fn matches_one(pattern: &[u8], byte: u8) -> (usize, bool) {
-    match *pattern {
-        [] => (1, false),
-        [b'?', ..] => (1, true),
-        [b'\\', escaped, ..] => (2, escaped == byte),
-        [b'[', ..] => {
-            let negated = pattern.get(1) == Some(&b'^');
-            let mut at = 1 + usize::from(negated);
-            let mut found = false;
-            while let Some(&first) = pattern.get(at).filter(|byte| **byte != b']') {
-                let is_escaped = first == b'\\' && at + 1 < pattern.len();
-                at += usize::from(is_escaped);
-                let first = pattern[at];
-                at += 1;
-                let last = match pattern[at..] {
-                    [b'-', last, ..] if last != b']' && !is_escaped => {
-                        at += 2;
-                        last
-                    }
-                    _ => first,
-                };
-                found |= (first.min(last)..=first.max(last)).contains(&byte);
-            }
-            ((at + 1).min(pattern.len()), found != negated)
-        }
-        [first, ..] => (1, first == byte),
+        glob::matches(&self.bytes, text, &mut self.steps_left).ok_or_else(Reply::too_slow)
     }
 }
 

@@ -11,7 +11,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     error::Problem,
-    request::{Namespace, PageToken, Past, Read, ReadOptions, target, with_age},
+    request::{Namespace, PageToken, Past, Read, ReadOptions, selection, target, with_age},
 };
 use crate::service::budget::size::JSON_GROWTH;
 
@@ -31,6 +31,11 @@ pub(super) struct Options {
     /// Compare only this key.
     #[param(value_type = Option<String>)]
     key: Option<Bytes>,
+    /// Compare only the keys that match this pattern, such as `app/*/db`. `*` also matches `/`.
+    #[param(value_type = Option<String>)]
+    glob: Option<Bytes>,
+    /// Compare only the keys that this user has changed.
+    user: Option<String>,
     /// Include the values of both states.
     #[serde(default)]
     values: bool,
@@ -71,7 +76,11 @@ pub(super) async fn diff(
 ) -> Result<Response, Problem> {
     let options = &read.options;
     let space = read.client.namespace(&namespace);
-    let request = space.diff_of(target(&options.prefix, &options.key)?, options.from.0);
+    let keys = target(&options.prefix, &options.key)?;
+    let request = space.diff_of(
+        selection(keys, &options.glob, &options.user)?,
+        options.from.0,
+    );
     let limit = u32::try_from(options.limit).unwrap_or(u32::MAX);
     let mut request = request.limit(limit).consistency(read.consistency);
     if let Some(Past(moment)) = options.to {

@@ -16,8 +16,8 @@ use super::{
     error::Problem,
     openapi::IdempotencyKey,
     request::{
-        CommonOptions, Namespace, NoBody, PageToken, Read, ReadOptions, Timeout, Write, target,
-        with_age,
+        CommonOptions, Namespace, NoBody, PageToken, Read, ReadOptions, Timeout, Write, selection,
+        target, with_age,
     },
 };
 use crate::service::budget::size::JSON_GROWTH;
@@ -32,6 +32,11 @@ pub(super) struct ListOptions {
     /// List only the changes of this key.
     #[param(value_type = Option<String>)]
     key: Option<Bytes>,
+    /// List only the changes of keys that match this pattern, such as `app/*/db`. `*` also matches `/`.
+    #[param(value_type = Option<String>)]
+    glob: Option<Bytes>,
+    /// List only the changes of this user.
+    user: Option<String>,
     /// List only the changes of this revision.
     #[param(value_type = Option<json::Id>)]
     revision: Option<Revision>,
@@ -80,7 +85,8 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let options = &read.options;
     let space = read.client.namespace(&namespace);
-    let request = space.history_of(target(&options.prefix, &options.key)?);
+    let keys = target(&options.prefix, &options.key)?;
+    let request = space.history_of(selection(keys, &options.glob, &options.user)?);
     let limit = u32::try_from(options.limit).unwrap_or(u32::MAX);
     let mut request = request.limit(limit).consistency(read.consistency);
     if let Some(revision) = options.revision {

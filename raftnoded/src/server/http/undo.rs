@@ -15,7 +15,7 @@ use utoipa::IntoParams;
 use super::{
     error::Problem,
     openapi::IdempotencyKey,
-    request::{CommonOptions, Namespace, NoBody, Past, Write, reserve, target},
+    request::{CommonOptions, Namespace, NoBody, Past, Write, reserve, selection, target},
     response::{self, attach},
 };
 use crate::service::budget::{Account, Purpose, size};
@@ -33,6 +33,11 @@ pub(super) struct Options {
     /// Revert only the change of this key.
     #[param(value_type = Option<String>)]
     key: Option<Bytes>,
+    /// Revert only the changes of keys that match this pattern, such as `app/*/db`. `*` also matches `/`.
+    #[param(value_type = Option<String>)]
+    glob: Option<Bytes>,
+    /// Revert only the actions of this user. With `to`, a later change of another user is a conflict.
+    user: Option<String>,
     /// Revert this revision, instead of the latest one that changed the key or a key with the prefix.
     #[param(value_type = Option<json::Id>)]
     revision: Option<Revision>,
@@ -61,7 +66,12 @@ impl Options {
         // A script with an empty variable must not revert the writes of other clients.
         let names_keys = match &self.prefix {
             Some(prefix) => !prefix.is_empty(),
-            None => self.key.is_some() || self.to.is_some(),
+            None => {
+                self.key.is_some()
+                    || self.to.is_some()
+                    || self.glob.is_some()
+                    || self.user.is_some()
+            }
         };
         let names_state = self.revision.or(self.unless_changed_since).is_some();
         match self.to {
@@ -87,7 +97,7 @@ enum Reply {
 ///
 /// Writes the previous entries back atomically, as a new revision. It fails if one of the keys has a
 /// later change, except with `keep_newer`, `merge`, or `to`, which discards later changes. Unless it is a dry run, it
-/// needs `key`, `revision`, `to`, `unless_changed_since`, or a `prefix` that is not empty. A large undo may outlast `timeout`.
+/// needs `key`, `glob`, `user`, `revision`, `to`, `unless_changed_since`, or a `prefix` that is not empty. A large undo may outlast `timeout`.
 #[utoipa::path(
     post,
     path = "/v1/undo/{namespace}",
@@ -102,7 +112,8 @@ pub(super) async fn undo(
     _: NoBody,
 ) -> Result<Response, Problem> {
     let (space, dry_run) = (steps.main().namespace(&namespace), options.dry_run);
-    let mut request = space.undo_of(target(&options.prefix, &options.key)?);
+    let keys = target(&options.prefix, &options.key)?;
+    let mut request = space.undo_of(selection(keys, &options.glob, &options.user)?);
     options.check()?;
 
     if let Some(revision) = options.revision {

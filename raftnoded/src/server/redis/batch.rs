@@ -146,7 +146,7 @@ impl Batch {
     }
 }
 
-/// Runs MSETs in order, and writes their replies. They share log entries.
+/// Runs MSETs in order, and writes their replies. They share requests.
 async fn store_all(
     context: &mut Context<'_>,
     stores: Vec<(Version, Call, Steps)>,

@@ -298,10 +298,13 @@ impl Fetcher {
         }
 
         // Submit a copy, because the steps that do not run are sent again.
+        let later = &self.ends[self.ends.partition_point(|end| *end <= range.start)..];
+        let starts = later.iter().take_while(|end| **end < range.end);
+        let starts = starts.map(|end| end - range.start).collect();
         let steps = self.steps[range].to_vec();
         let pipeline = backend.pipeline_for(&context.session.settings.namespace);
         let results = context
-            .attend(pipeline.run(steps, bytes, limited_by))
+            .attend(pipeline.run_commands(steps, starts, bytes, limited_by))
             .await??;
 
         // Drop the results of a trial that was too large. The next attempt waits for memory.

@@ -199,7 +199,7 @@ async fn commit(
         service.check_steps(context.sender(), &steps[all]).await?;
     }
 
-    // Without comparisons, a `Txn` can share its log entry with other connections.
+    // Without comparisons, a `Txn` can share its request with other connections.
     if is_txn && watched.is_empty() {
         let pipeline = context
             .backend()

@@ -132,7 +132,7 @@ impl Read for ReadTxn {
         &self,
         state: &dyn Reader,
         view: &ReadView,
-        _: &Permit,
+        permit: &Permit,
     ) -> Result<Self::Reply, StoreError> {
         let (done, began) = (Cell::new(0u64), Instant::now());
         let has_left = || {
@@ -157,6 +157,7 @@ impl Read for ReadTxn {
             spend: &spend,
             max_bytes: self.max_bytes,
             counts: Some(&self.counts),
+            viewer: permit.author().user,
         };
         let (revision, (namespace, txn)) = (view.revision, &*self.request);
         let answers = etcd::read(state, (namespace, revision), txn, limits)?;

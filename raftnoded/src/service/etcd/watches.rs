@@ -112,6 +112,8 @@ struct Subject {
     options: Arc<WatchOptions>,
     /// It is kept until the watch has caught up.
     sieve: Option<Arc<Sieve>>,
+    /// The id of the user who gets the events.
+    user: u64,
 }
 
 impl Watched for Subject {
@@ -267,12 +269,13 @@ impl Watches {
         options: WatchOptions,
     ) -> Result<Revision, Error> {
         debug_assert!(self.round.is_none() && !self.all.contains_key(&id));
-        let subject = Subject {
+        let mut subject = Subject {
             namespace: Arc::clone(&self.namespace),
             options: Arc::new(options),
             sieve: None,
+            user: 0,
         };
-        self.check_rights(&subject).await?;
+        subject.user = self.check_rights(&subject).await?;
 
         if subject.options.start > 0 {
             // The client may have compacted the start, so let this member catch up first. If that takes longer than a
@@ -465,14 +468,15 @@ impl Watches {
         })
     }
 
-    async fn check_rights(&self, subject: &Subject) -> Result<(), Error> {
+    /// Returns the id of the user, if that may read the keys.
+    async fn check_rights(&self, subject: &Subject) -> Result<u64, Error> {
         let Selection { namespace, keys } = subject.selection();
         let need = Need::Keys(namespace, &keys);
         self.streams
             .permits
             .permit(self.sender, need)
             .await
-            .map(drop)
+            .map(|permit| permit.author().user)
     }
 
     /// Gives a watch its next events up to the target.
@@ -499,6 +503,7 @@ impl Watches {
                         namespace,
                         options,
                         sieve,
+                        ..
                     } = &watch.subject;
                     let request = || self.streams.sifting.request(namespace, options, watch.from);
                     watch.sifted = sieve.is_none().then(request);
@@ -674,14 +679,16 @@ impl PageReader<'_> {
             watch.parked = found.as_ref().ok().and_then(|(_, parked)| *parked);
 
             // Fall back to the history if the hub was skipped, or lacks the events or their values.
-            let found = match subject.usable(hub, found.map(|(found, _)| found)) {
+            let found = match subject.usable(hub, subject.user, found.map(|(found, _)| found)) {
                 Ok(found) => found,
                 Err(compacted) => {
                     unpark(self.replica, watch);
                     if !may_scan {
                         return Ok(None);
                     }
-                    let reading = self.watcher.read_events(&subject, next, compacted);
+                    let reading = self
+                        .watcher
+                        .read_events(&subject, subject.user, next, compacted);
                     // Boxed to keep the future of each stream small.
                     match Box::pin(reading).await {
                         // The hub may reach back further than a small history, so try the hub after all.

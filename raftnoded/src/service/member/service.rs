@@ -261,6 +261,12 @@ impl Service {
             .is_some_and(|replica| admission::caches::may_await_eviction(replica, disk, namespace))
     }
 
+    /// Returns whether the cluster is known to have a feature level.
+    pub(crate) fn has_level(&self, level: common::types::FeatureLevel) -> bool {
+        self.replica()
+            .is_some_and(|replica| replica.consensus.has_level(level))
+    }
+
     /// Returns the hub as it is.
     pub(crate) fn hub(&self) -> Result<&Hub, Error> {
         Ok(&self.require_joined()?.replica.hub)

@@ -205,6 +205,7 @@ fn name_of(upkeep: &Upkeep) -> &'static str {
         Upkeep::Sweep { .. } => "sweep replies",
         Upkeep::Jump { .. } => "jump of the date",
         Upkeep::Evict { .. } => "evict",
+        Upkeep::Continue => "next action",
     }
 }
 

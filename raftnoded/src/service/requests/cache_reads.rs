@@ -201,7 +201,10 @@ impl CacheReads {
     /// Notes the keys that a command of this leader has read.
     pub(crate) fn note_command(&self, command: &Command, outcome: &Outcome) {
         match (command, outcome) {
-            (Command::Run(run), Outcome::Ran(ran)) => {
+            (
+                Command::Run(run) | Command::Actions(common::protocol::Actions { run, .. }),
+                Outcome::Ran(ran),
+            ) => {
                 self.note(of_steps(
                     &run.steps,
                     ran.results.as_deref().unwrap_or_default(),

@@ -60,7 +60,7 @@ impl Read for HistoryQuery {
         Ok(match self {
             Self::At(moment, query) => {
                 let past = Past::new(state, past_namespace(query)?, *moment, view.date.millis())?;
-                HistoryReply::At(read_past(&past, query, view)?)
+                HistoryReply::At(read_past(&past.seen_by(user), query, view)?)
             }
             Self::Changes(list) => {
                 let mut page = state_machine::list_changes(state, list, user, PAGE_BYTES)?;
@@ -84,7 +84,8 @@ impl Read for HistoryQuery {
                 )?)
             }
             Self::Diff(diff) => {
-                let mut page = state_machine::diff(state, diff, view.date.millis(), PAGE_BYTES)?;
+                let mut page =
+                    state_machine::diff(state, diff, user, view.date.millis(), PAGE_BYTES)?;
                 page.staleness = view.staleness;
                 HistoryReply::Diff(page)
             }

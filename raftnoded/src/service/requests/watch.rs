@@ -63,11 +63,24 @@ pub(crate) trait Watched: Clone + Send + Sync + 'static {
 
     /// Removes erased values from the events that the hub has found, and returns the events.
     ///
-    /// If an event then lacks a value that the watcher wants, the result is [`Compacted`] up to the last such event.
-    fn usable(&self, hub: &Hub, found: Result<Found, Compacted>) -> Result<Found, Compacted> {
-        let found = hub.erasures().hide(self.selection().namespace, found?);
+    /// If an event then lacks a value that the watcher wants, the result is [`Compacted`] up to the last such event. So it
+    /// is for the events before a move, because only the history knows whether the `user` may still get their values.
+    fn usable(
+        &self,
+        hub: &Hub,
+        user: u64,
+        found: Result<Found, Compacted>,
+    ) -> Result<Found, Compacted> {
+        let namespace = self.selection().namespace;
+        let found = hub.erasures().hide(namespace, found?);
 
-        match found.events.iter().rfind(|event| self.lacks_values(event)) {
+        let mut last_move = 0;
+        if user != 0 && !found.events.is_empty() {
+            last_move = hub.erasures().last_move(namespace);
+        }
+        let is_missing = |event: &&Event| event.revision <= last_move || self.lacks_values(event);
+
+        match found.events.iter().rfind(is_missing) {
             Some(last) => Err(Compacted {
                 oldest: last.revision + 1,
             }),
@@ -180,9 +193,10 @@ impl Watcher {
             };
 
             // Fall back on the history if the hub no longer has the events, or their values.
-            let found = match request.usable(&replica.hub, found) {
+            let user = permit.author().user;
+            let found = match request.usable(&replica.hub, user, found) {
                 Ok(found) => found,
-                Err(compacted) => self.read_events(&request, from, compacted).await?,
+                Err(compacted) => self.read_events(&request, user, from, compacted).await?,
             };
             from = found.next;
 
@@ -209,6 +223,7 @@ impl Watcher {
     pub(crate) async fn read_events<W: Watched>(
         &self,
         request: &W,
+        user: u64,
         from: Cursor,
         Compacted {
             oldest: oldest_in_hub,
@@ -225,6 +240,7 @@ impl Watcher {
                     keys,
                     from,
                     request.sieve(),
+                    user,
                     W::HISTORY_PAGE,
                 )
             }

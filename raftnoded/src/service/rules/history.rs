@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use common::{
-    Error,
+    Error, glob,
     protocol::{
         HistoryQuery, PreviewDelete, PurgeHistory, Query, Revert, SetHistory, TypedList, Undo,
     },
     types::{
-        Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
+        Change, ChangeSelection, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES,
+        OperationKind,
     },
 };
 use raftnoded_state::state_machine::KeyRange;
 
 use super::{
-    AnyCommand, Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan,
+    AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan,
     Prerequisite, QueryPayload, QueryRules, Shape, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
@@ -24,10 +26,43 @@ fn cost_of_undo() -> Cost {
     Cost::adds(0).with_class(Class::Work).exclusive()
 }
 
+/// The maximum size of the patterns in a selection, without their fixed starts. Each key in a history is matched.
+const MAX_GLOB_BYTES: usize = 256;
+
+fn check_selection(namespace: &str, selection: &ChangeSelection) -> Result<(), Error> {
+    check_range(namespace, &selection.keys)?;
+
+    let variable = |pattern: &Bytes| 1 + pattern.len() - glob::prefix(pattern).len();
+    if selection.globs.iter().map(variable).sum::<usize>() > MAX_GLOB_BYTES {
+        return Err(invalid(
+            "the patterns are too long; give fewer or shorter ones",
+        ));
+    }
+
+    let bounds = selection
+        .revisions
+        .iter()
+        .flat_map(|range| [range.start(), range.end()]);
+    match bounds.is_sorted() {
+        true => Ok(()),
+        false => Err(invalid(
+            "a range of revisions must begin with the lower one",
+        )),
+    }
+}
+
+/// Checks a right for all keys of a selection.
+fn each_prefix(selection: &ChangeSelection, check: impl Fn(KeyRange<'_>) -> Checked) -> Checked {
+    selection
+        .prefixes()
+        .map(KeyRange::with_prefix)
+        .try_for_each(check)
+}
+
 impl CommandPayload for Undo {
     const RULES: CommandRules<Self> = CommandRules {
-        limits: |undo, _| check_range(&undo.namespace, &undo.target).map(|()| 0),
-        rights: |undo, user| user.write(&undo.namespace, &undo.target),
+        limits: |undo, _| check_selection(&undo.namespace, &undo.target).map(|()| 0),
+        rights: |undo, user| each_prefix(&undo.target, |keys| user.write(&undo.namespace, keys)),
         cost: |_, _| cost_of_undo(),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
@@ -35,7 +70,7 @@ impl CommandPayload for Undo {
         activity: |undo| {
             Label::write(
                 "undo",
-                Footprint::key(&undo.namespace, undo.target.prefix()),
+                Footprint::key(&undo.namespace, undo.target.keys.prefix()),
             )
         },
     };
@@ -43,8 +78,10 @@ impl CommandPayload for Undo {
 
 impl CommandPayload for Revert {
     const RULES: CommandRules<Self> = CommandRules {
-        limits: |revert, _| check_range(&revert.namespace, &revert.target).map(|()| 0),
-        rights: |revert, user| user.write(&revert.namespace, &revert.target),
+        limits: |revert, _| check_selection(&revert.namespace, &revert.target).map(|()| 0),
+        rights: |revert, user| {
+            each_prefix(&revert.target, |keys| user.write(&revert.namespace, keys))
+        },
         cost: |_, _| cost_of_undo(),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
@@ -52,7 +89,7 @@ impl CommandPayload for Revert {
         activity: |revert| {
             Label::write(
                 "undo",
-                Footprint::key(&revert.namespace, revert.target.prefix()),
+                Footprint::key(&revert.namespace, revert.target.keys.prefix()),
             )
         },
     };
@@ -127,10 +164,10 @@ impl QueryPayload for HistoryQuery {
                 past_namespace(query)?;
                 of_query(query).limits()
             }
-            Self::Changes(list) => check_range(&list.namespace, &list.target),
-            Self::PlanUndo(undo) => check_range(&undo.namespace, &undo.target),
+            Self::Changes(list) => check_selection(&list.namespace, &list.target),
+            Self::PlanUndo(undo) => check_selection(&undo.namespace, &undo.target),
             Self::Scrub(scrub) => check_name(&scrub.namespace),
-            Self::PreviewUndo(undo) => check_range(&undo.namespace, &undo.target),
+            Self::PreviewUndo(undo) => check_selection(&undo.namespace, &undo.target),
             Self::PreviewDelete(PreviewDelete::Keys(delete)) => {
                 check_name(&delete.namespace)?;
                 delete
@@ -141,7 +178,7 @@ impl QueryPayload for HistoryQuery {
             Self::PreviewDelete(PreviewDelete::Prefix(delete)) => {
                 check_prefix(&delete.namespace, &delete.prefix)
             }
-            Self::Diff(diff) => check_range(&diff.namespace, &diff.target),
+            Self::Diff(diff) => check_selection(&diff.namespace, &diff.target),
             Self::FindJob(find) => check_prefix(&find.namespace, &find.prefix),
             Self::JobOutcome(_) => Ok(()),
             Self::Describe(name) => name.as_deref().map_or(Ok(()), check_name),
@@ -149,7 +186,9 @@ impl QueryPayload for HistoryQuery {
         rights: |history, user| {
             match history {
                 Self::At(_, query) => of_query(query).rights(user),
-                Self::Changes(list) => user.read(&list.namespace, &list.target),
+                Self::Changes(list) => {
+                    each_prefix(&list.target, |keys| user.read(&list.namespace, keys))
+                }
                 Self::PlanUndo(undo) => undo.rights(user),
                 Self::Scrub(scrub) => scrub.rights(user),
                 Self::PreviewUndo(undo) => undo.rights(user),
@@ -158,7 +197,9 @@ impl QueryPayload for HistoryQuery {
                     user.describe(&delete.namespace)
                 }
                 Self::PreviewDelete(preview) => previewed(preview).rights(user),
-                Self::Diff(diff) => user.read(&diff.namespace, &diff.target),
+                Self::Diff(diff) => {
+                    each_prefix(&diff.target, |keys| user.read(&diff.namespace, keys))
+                }
                 Self::FindJob(find) => {
                     user.read(&find.namespace, KeyRange::with_prefix(&find.prefix))
                 }
@@ -199,11 +240,11 @@ impl QueryPayload for HistoryQuery {
             let footprint = match history {
                 Self::At(_, query) => of_query(query).activity().footprint,
                 Self::Scrub(scrub) => scrub.activity().footprint,
-                Self::Changes(list) => Footprint::key(&list.namespace, list.target.prefix()),
+                Self::Changes(list) => Footprint::key(&list.namespace, list.target.keys.prefix()),
                 Self::PlanUndo(undo) => undo.activity().footprint,
                 Self::PreviewUndo(undo) => undo.activity().footprint,
                 Self::PreviewDelete(preview) => previewed(preview).activity().footprint,
-                Self::Diff(diff) => Footprint::key(&diff.namespace, diff.target.prefix()),
+                Self::Diff(diff) => Footprint::key(&diff.namespace, diff.target.keys.prefix()),
                 Self::FindJob(find) => Footprint::key(&find.namespace, &find.prefix),
                 Self::JobOutcome(_) | Self::Describe(_) => Footprint::Cluster,
             };

@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Bookmark, Requeue, Run, Step},
+    protocol::{Actions, Bookmark, Requeue, Run, Step},
     types::{Grant, MAX_KEY_BYTES},
 };
 use raftnoded_base::limits::Scale;
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     redis::commands::Limits,
-    service::limits::{OPERATION_BYTES, check_key, check_size},
+    service::limits::{OPERATION_BYTES, check_key, check_size, invalid},
 };
 
 impl CommandPayload for Run {
@@ -43,6 +43,31 @@ impl CommandPayload for Run {
         prerequisite: |run| run.has_scripts().then_some(Prerequisite::Scripts),
         audit: |run| run.steps.iter().find_map(|step| of_step(step).audit()),
         activity: |run| Label::write("run", Footprint::Steps(&run.steps)),
+    };
+}
+
+/// The maximum number of actions in a command. Each takes a log entry.
+const MAX_ACTIONS: usize = 1000;
+
+impl CommandPayload for Actions {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |Actions { run, lengths }, bounds| {
+            let steps: usize = lengths.iter().map(|length| *length as usize).sum();
+            let is_divided = steps == run.steps.len() && !lengths.contains(&0);
+            if !is_divided || lengths.len() > MAX_ACTIONS {
+                return Err(invalid("the actions do not match their steps"));
+            }
+            if !run.compare.is_empty() || (run.all_or_none && run.has_scripts()) {
+                return Err(invalid("a transaction must be a run of its own"));
+            }
+            (Run::RULES.limits)(run, bounds)
+        },
+        rights: |actions, user| (Run::RULES.rights)(&actions.run, user),
+        cost: |actions, uses| (Run::RULES.cost)(&actions.run, uses),
+        shape: |_| Shape::Run { is_whole: false },
+        prerequisite: |actions| (Run::RULES.prerequisite)(&actions.run),
+        audit: |actions| (Run::RULES.audit)(&actions.run),
+        activity: |actions| (Run::RULES.activity)(&actions.run),
     };
 }
 

@@ -1,4 +1,4 @@
-//! The revisions at which namespaces have erased values, for events and views that are older.
+//! The revisions at which namespaces have erased values or moved keys, for events and views that are older.
 //!
 //! Events lose their values when they are read. A search of all events would slow down each delete of a namespace.
 //! After a restart, the log replays these revisions together with the events.
@@ -17,6 +17,14 @@ const MAX_NAMESPACES: usize = 1 << 14;
 struct Last {
     of_any_key: u64,
     of_all_keys: u64,
+    /// The last move of a key away from its name.
+    of_moves: u64,
+}
+
+impl Last {
+    fn latest(&self) -> u64 {
+        self.of_any_key.max(self.of_moves)
+    }
 }
 
 #[derive(Default)]
@@ -24,6 +32,17 @@ struct State {
     namespaces: HashMap<String, Last>,
     /// Any value may have been erased at this revision.
     floor: u64,
+}
+
+impl State {
+    fn entry(&mut self, namespace: String) -> &mut Last {
+        if self.namespaces.len() == MAX_NAMESPACES {
+            let mut all: Vec<_> = self.namespaces.values().map(Last::latest).collect();
+            self.floor = *all.select_nth_unstable(MAX_NAMESPACES / 2).1;
+            self.namespaces.retain(|_, last| last.latest() > self.floor);
+        }
+        self.namespaces.entry(namespace).or_default()
+    }
 }
 
 /// When each namespace last erased values. Clones share that.
@@ -34,18 +53,27 @@ impl Erasures {
     /// Adds commands, in the order of the log.
     pub fn add(&self, commands: Vec<Erased>) {
         for erased in commands {
-            let State { namespaces, floor } = &mut *self.0.lock();
-            if namespaces.len() == MAX_NAMESPACES {
-                let mut all: Vec<_> = namespaces.values().map(|it| it.of_any_key).collect();
-                *floor = *all.select_nth_unstable(MAX_NAMESPACES / 2).1;
-                namespaces.retain(|_, last| last.of_any_key > *floor);
-            }
-            let last = namespaces.entry(erased.namespace).or_default();
+            let mut state = self.0.lock();
+            let last = state.entry(erased.namespace);
             last.of_any_key = erased.revision;
             if erased.is_whole {
                 last.of_all_keys = erased.revision;
             }
         }
+    }
+
+    /// Adds the revisions at which keys have moved away.
+    pub fn add_moves(&self, moves: Vec<(String, u64)>) {
+        for (namespace, revision) in moves {
+            let mut state = self.0.lock();
+            let last = state.entry(namespace);
+            last.of_moves = last.of_moves.max(revision);
+        }
+    }
+
+    /// Returns the revision up to which the events of a namespace may have values that have moved to another key.
+    pub fn last_move(&self, namespace: &str) -> u64 {
+        self.last(namespace, |last| last.of_moves)
     }
 
     /// Continues after a snapshot, whose commands are unknown.

@@ -81,9 +81,10 @@ mod store;
 #[cfg(test)]
 mod tests;
 
+pub use apply::actions::has_reply;
 pub use apply::applier::Applier;
 pub use apply::rehearsal::{Halt, Interpreter, Rehearsal, Stage};
-pub use apply::retry::has_reply;
+
 pub use apply::upkeep::{
     evict::due_evictions,
     outcome::large_change_outcome,
@@ -133,7 +134,8 @@ pub use layout::globals::{
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
 pub use layout::proposal::{
-    Action, COMMAND_VERSION, Policy, Proposal, Upkeep, date_of, encode, level_of, stamp,
+    Action, COMMAND_VERSION, Policy, Proposal, Upkeep, continuation_of, continuations, date_of,
+    encode, level_of, stamp,
 };
 pub use layout::user::Author;
 pub use range::KeyRange;

@@ -1,10 +1,8 @@
 //! The plan of an undo, with a sample of its values for the dialog.
 
-use bytes::Bytes;
 use common::{
     Client, Error,
-    client::Namespace,
-    types::{DiffEntry, Difference, EventKind, Revision, UndoPreview, UndoReply, WatchTarget},
+    types::{Difference, Revision, UndoPreview, UndoReply},
 };
 
 use super::Subject;
@@ -55,9 +53,10 @@ impl Plan {
             async { Ok(diff.with_values().limit(SAMPLE).await?.differences) }
         };
         let sample: Result<_, Error> = match changes {
-            Changes::Latest(_) => latest(&space, target, effects.undone).await,
-            Changes::Revision(_) => between(effects.undone.saturating_sub(1), effects.undone).await,
-            Changes::After(_) => between(effects.undone, effects.revision).await,
+            Changes::Latest(_) | Changes::Revision(_) => {
+                between(effects.undone.saturating_sub(1), effects.undone).await
+            }
+            Changes::After(_) | Changes::Listed => between(effects.undone, effects.revision).await,
         };
         Ok(Self {
             subject,
@@ -79,32 +78,4 @@ impl Plan {
         let undo = space.undo_of(subject.target.clone());
         self.changes.pin(undo, shown).await
     }
-}
-
-/// Reads the last change of a key in a revision. A diff would cover all of them.
-async fn latest(
-    space: &Namespace,
-    target: &WatchTarget,
-    revision: Revision,
-) -> Result<Vec<Difference>, Error> {
-    let entry = |value: Bytes, lacks_value: bool| {
-        let mut entry = DiffEntry::default();
-        (entry.value, entry.lacks_value) = (value, lacks_value);
-        entry
-    };
-    let history = space.history_of(target.clone()).revision(revision);
-    let changes = history.with_values().limit(1).await?.changes.into_iter();
-    let differences = changes.map(|change| {
-        let (event, mut difference) = (change.event, Difference::default());
-        difference.key = event.key;
-        // A history shows a deleted collection as an empty value.
-        difference.before = event.previous.map(|it| {
-            let lacks_value = change.lacks_previous || it.value.is_empty();
-            entry(it.value, lacks_value)
-        });
-        difference.after =
-            (event.kind == EventKind::Put).then(|| entry(event.value, change.lacks_value));
-        difference
-    });
-    Ok(differences.collect())
 }

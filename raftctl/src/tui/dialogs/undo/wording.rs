@@ -69,7 +69,7 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
             "! Discards {changes} since {time} UTC.{}",
             authors(preview)
         )),
-        Changes::Latest(_) | Changes::Revision(_) => {
+        Changes::Latest(_) | Changes::Revision(_) | Changes::Listed => {
             let user = effects.user.as_ref();
             let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
             lines.push(format!("Revision {revision} was made at {time} UTC{user}."));
@@ -83,12 +83,7 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
                     .push("! This revision created the key, so the undo deletes it.".to_owned());
             }
 
-            if preview.changes > 1
-                && matches!(
-                    (plan.changes, &plan.subject.target),
-                    (Changes::Revision(_), WatchTarget::Key(_))
-                )
-            {
+            if preview.changes > 1 && matches!(plan.subject.target, WatchTarget::Key(_)) {
                 warnings.push(format!(
                     "! Reverts all {changes} of the key in this revision."
                 ));
@@ -235,7 +230,7 @@ fn line(key: &[u8], effect: UndoEffect) -> String {
         UndoEffect::Delete => ("- delete", ""),
         UndoEffect::SkipExpired => ("! skip", " (would have expired)"),
         UndoEffect::SkipNotKept => ("! skip", " (value not kept)"),
-        UndoEffect::SkipLock => ("! skip", " (belongs to a lease)"),
+        UndoEffect::SkipLock => ("! skip", " (a lock, or belongs to a lease)"),
         UndoEffect::SkipMoved => ("! skip", " (cannot move back)"),
         other => (other.as_str(), ""),
     };

@@ -317,6 +317,7 @@ impl Machine {
                 self.hub.purge(purge);
             }
             self.hub.erasures().add(applied.erased);
+            self.hub.erasures().add_moves(applied.moves);
             self.hub.ledger().add(applied.popped);
             for bookmark in &applied.bookmarks {
                 self.hub.bookmarks().add(bookmark);

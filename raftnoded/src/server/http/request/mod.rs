@@ -25,7 +25,7 @@ use common::{
         time::{parse_duration, parse_ttl},
     },
     token::{InvalidToken, Token},
-    types::{Consistency, LeaseId, Moment, ReadQuery, Staleness, WatchTarget},
+    types::{ChangeSelection, Consistency, LeaseId, Moment, ReadQuery, Staleness, WatchTarget},
 };
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
@@ -197,6 +197,21 @@ pub(super) fn target(prefix: &Option<Bytes>, key: &Option<Bytes>) -> Result<Watc
         (None, Some(key)) => Ok(WatchTarget::Key(key.clone())),
         (prefix, None) => Ok(WatchTarget::Prefix(prefix.clone().unwrap_or_default())),
     }
+}
+
+/// Returns the changes that the options `prefix`, `key`, `glob` and `user` select: by default, all.
+pub(super) fn selection(
+    keys: WatchTarget,
+    glob: &Option<Bytes>,
+    user: &Option<String>,
+) -> Result<ChangeSelection, Problem> {
+    let mut selection = match glob {
+        None => keys.into(),
+        Some(glob) if keys.prefix().is_empty() => ChangeSelection::matching([glob.clone()]),
+        Some(_) => return Err(Problem::invalid("give only one of glob, prefix and key")),
+    };
+    selection.user.clone_from(user);
+    Ok(selection)
 }
 
 /// A lease in the path.

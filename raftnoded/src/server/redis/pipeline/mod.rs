@@ -1,8 +1,10 @@
 //! Combines the commands of all connections.
 //!
-//! A write costs a log entry, and a read a round trip to a majority, however many commands it has. So one
+//! A write costs a sync, and a read a round trip to a majority, however many commands it has. So one
 //! request runs at a time. Commands that arrive while it runs go together in the next one. Only if the members
 //! are apart, a few requests [overlap](raftnoded_base::process::overlap).
+//!
+//! Each command that writes still gets [its own revision](common::protocol::Actions), so that an undo reverts no other.
 //!
 //! The commands of one connection stay together and in order. A request may end after any step. Connections
 //! that got no result are the first in the next request, so an expensive pipeline cannot keep others waiting.
@@ -69,7 +71,7 @@ impl Pipeline {
         }
     }
 
-    /// Runs steps with a total size of `bytes`. Returns the results of the first ones, or none if the budget is
+    /// Runs the steps of one command, with a total size of `bytes`. Returns the results of the first ones, or none if the budget is
     /// exhausted when it is their turn.
     pub(super) async fn run(
         &self,
@@ -77,11 +79,23 @@ impl Pipeline {
         bytes: usize,
         limited_by: Option<Arc<Budget>>,
     ) -> Ran {
+        self.run_commands(steps, Vec::new(), bytes, limited_by)
+            .await
+    }
+
+    /// Like [`run`](Self::run), for several commands. `starts` has the position of the first step of each later one.
+    pub(super) async fn run_commands(
+        &self,
+        steps: Vec<Step>,
+        starts: Vec<usize>,
+        bytes: usize,
+        limited_by: Option<Arc<Budget>>,
+    ) -> Ran {
         let queue = match only_read(&steps) {
             true => &self.reads,
             false => &self.others,
         };
-        submit(queue, steps, bytes, limited_by, None).await
+        submit(queue, (steps, starts), bytes, limited_by, None).await
     }
 
     /// Runs steps that only store values: all of them, or none.
@@ -91,19 +105,26 @@ impl Pipeline {
         steps: Vec<Step>,
         bytes: usize,
     ) -> impl Future<Output = Ran> + use<> {
-        submit(&self.stores, steps, bytes, None, Some(connection))
+        submit(
+            &self.stores,
+            (steps, Vec::new()),
+            bytes,
+            None,
+            Some(connection),
+        )
     }
 }
 
 /// Queues the steps at once, so that several submissions keep their order.
 fn submit(
     queue: &Queue,
-    steps: Vec<Step>,
+    (steps, starts): (Vec<Step>, Vec<usize>),
     bytes: usize,
     limited_by: Option<Arc<Budget>>,
     connection: Option<i64>,
 ) -> impl Future<Output = Ran> + use<> {
-    let (submission, result) = Submission::new(steps, bytes, limited_by, connection);
+    let (mut submission, result) = Submission::new(steps, bytes, limited_by, connection);
+    submission.starts = starts;
 
     // If the scheduler has ended, the submission is dropped, and the wait for its result fails.
     let _ = queue.send(submission);

@@ -10,7 +10,7 @@ use std::{
 
 use common::{
     Client, Error,
-    protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult, TypedPut},
+    protocol::{Actions, Command, Payload, Query, ReadSteps, Run, Step, StepResult, TypedPut},
     types::{Comparison, Consistency, GetMany},
 };
 
@@ -21,12 +21,14 @@ use crate::server::redis::limits::{CHECK_EVERY, TIMEOUT};
 const MIN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Sends the steps of submissions. Returns the submissions, and the result of [`perform`].
+///
+/// Until an upgrade from 0.6 is finished, `has_actions` is false. All steps then share a revision.
 pub(super) async fn send(
     client: &Client,
     together: Together,
     steps: Vec<Step>,
     deadline: Instant,
-    is_atomic: bool,
+    (is_atomic, has_actions): (bool, bool),
 ) -> (Together, Ran, Vec<Step>) {
     // A read has a deadline. A write has none, but is withdrawn when one of its connections leaves.
     let time_left = deadline.saturating_duration_since(Instant::now());
@@ -36,10 +38,15 @@ pub(super) async fn send(
         false => client.patient(Arc::clone(&is_withdrawn)),
     };
 
+    let lengths = match has_actions && !only_read(&steps) {
+        true => lengths_of_actions(&together, &steps),
+        false => Vec::new(),
+    };
+
     let expired = Error::DeadlineExceeded { timeout: TIMEOUT };
     let (mut ran, rest) = tokio::select! {
         biased;
-        performed = perform(&client, steps, is_atomic) => performed,
+        performed = perform(&client, steps, lengths, is_atomic) => performed,
         () = all_left(&together, &is_withdrawn) => return (together, Err(expired), Vec::new()),
     };
 
@@ -54,9 +61,37 @@ pub(super) async fn send(
     (together, ran, rest)
 }
 
+/// Returns the number of steps in each action of a request.
+///
+/// An action is a command that writes. A command that only reads needs no revision, so it joins its neighbour.
+fn lengths_of_actions(together: &Together, mut steps: &[Step]) -> Vec<u32> {
+    let mut lengths = Vec::with_capacity(steps.len());
+    let mut has_write = false;
+
+    for (count, submission) in together {
+        let mut start = 0;
+        for &end in submission.starts.iter().chain([count]) {
+            let command = &steps[start..end];
+            let writes = !only_read(command);
+            match lengths.last_mut() {
+                Some(last) if !(writes && has_write) => *last += command.len() as u32,
+                _ => lengths.push(command.len() as u32),
+            }
+            (start, has_write) = (end, has_write || writes);
+        }
+        steps = &steps[*count..];
+    }
+    lengths
+}
+
 /// Runs steps as one request. Returns the results of the first ones, and the steps that did not run.
-async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Vec<Step>) {
-    if is_atomic {
+async fn perform(
+    client: &Client,
+    steps: Vec<Step>,
+    lengths: Vec<u32>,
+    is_atomic: bool,
+) -> (Ran, Vec<Step>) {
+    if is_atomic && lengths.len() <= 1 {
         return match store_if(client, Vec::new(), &steps).await {
             Ok(results) => (Ok(results.unwrap_or_default()), Vec::new()),
             Err(error) => (Err(error), steps),
@@ -99,19 +134,22 @@ async fn perform(client: &Client, steps: Vec<Step>, is_atomic: bool) -> (Ran, Ve
         };
     }
 
-    // Steps with a write among them become one log entry, including their reads.
-    let command = Command::Run(Run {
+    // Steps with a write among them go through the log, including their reads.
+    let run = Run {
+        compare: Vec::new(),
         steps,
-        ..Run::default()
-    });
+        all_or_none: is_atomic,
+    };
+    let mut command = match lengths.len() {
+        0 | 1 => Command::Run(run),
+        _ => Command::Actions(Actions { run, lengths }),
+    };
     let ran = client.apply(&command).await.and_then(Run::reply);
     let results = ran.map(|reply| reply.results.unwrap_or_default());
 
     let done = results.as_ref().map_or(0, Vec::len);
-    match command {
-        Command::Run(run) => (results, run.steps.into_iter().skip(done).collect()),
-        _ => (results, Vec::new()),
-    }
+    let rest = command.as_run_mut().map(|run| run.steps.split_off(done));
+    (results, rest.unwrap_or_default())
 }
 
 /// Returns when no connection waits for a request. Sets `is_withdrawn` when the first one stops.

@@ -1,8 +1,8 @@
 //! The task that turns a queue of submissions into requests.
 //!
 //! A Redis command becomes [steps](Step), the operations that the cluster runs. A *submission* has the steps of one
-//! connection. A *request* to the cluster has the steps of many submissions, so that they share one read or one log
-//! entry. [`Waiting`] chooses these submissions, and this file decides when.
+//! connection. A *request* to the cluster has the steps of many submissions, so that they share one read or one
+//! sync. [`Waiting`] chooses these submissions, and this file decides when.
 //!
 //! A *large change* is a delete or undo that locks its keys while it runs. A submission that needs such a key is
 //! *parked*: it is set aside, so that the others can run.
@@ -22,7 +22,7 @@ use std::{
 
 use common::{
     Client, Error,
-    protocol::{Step, StepResult},
+    protocol::{Since, Step, StepResult},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use raftnoded_base::process::{gather::gather, overlap::MAX_ROUNDS};
@@ -44,7 +44,7 @@ use crate::{
 pub(super) struct Scheduler {
     client: Client,
     service: Weak<Service>,
-    /// Whether each request runs as one transaction: all of its steps, or none. That holds only for the queue of the
+    /// Whether each submission runs as one transaction: all of its steps, or none. That holds only for the queue of the
     /// steps that just store values.
     is_atomic: bool,
     /// Each task returns the revision of a large change when its parked submissions should try again.
@@ -131,12 +131,14 @@ impl Scheduler {
 
             if let Some((_, first)) = submissions.first() {
                 let deadline = first.deadline().max(self.earliest_deadline);
+                let has_level = |service: Arc<Service>| service.has_level(Since::RELEASE_7.level);
+                let has_actions = self.service.upgrade().is_some_and(has_level);
                 requests.push(request::send(
                     &client,
                     submissions,
                     steps,
                     deadline,
-                    self.is_atomic,
+                    (self.is_atomic, has_actions),
                 ));
             }
         }

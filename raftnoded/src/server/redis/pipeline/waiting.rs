@@ -37,6 +37,8 @@ pub(super) struct Submission {
     /// A later submission has a higher number.
     number: u64,
     steps: Vec<Step>,
+    /// The position of the first step of each command after the first.
+    pub(super) starts: Vec<usize>,
     bytes: usize,
     deadline: Instant,
     /// The steps do not run while this lacks buffers.
@@ -62,6 +64,7 @@ impl Submission {
         let submission = Self {
             number: Self::next_number(),
             steps,
+            starts: Vec::new(),
             bytes,
             deadline: Instant::now() + TIMEOUT,
             limited_by,

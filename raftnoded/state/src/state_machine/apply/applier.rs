@@ -22,22 +22,21 @@ use common::{
         etcd::{Action::Txn, Operation},
     },
     snapshot::Position,
-    types::{Rejection, Tag},
+    types::Rejection,
 };
 use raftnoded_base::engine::{EngineError, Reader};
 
 use super::{
-    retry::{
-        self,
-        session::{self, Sessions},
-    },
+    actions::OpenRun,
+    retry::{self, session::Sessions},
     upkeep,
 };
 use crate::state_machine::commands::{self, access, etcd, eviction};
 use crate::state_machine::context::{Context, date, lookup};
 use crate::state_machine::derived::events::Applied;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::proposal::{Action, Proposal};
+use crate::state_machine::layout::proposal::{Action, Proposal, Upkeep};
 use crate::state_machine::layout::record;
 use crate::state_machine::refusal::{Refusal, Reply};
 use crate::state_machine::store::Store;
@@ -48,6 +47,10 @@ use raftnoded_base::process::failpoint::{self, Switch};
 pub struct Applier<'a> {
     store: Store<'a>,
     sessions: Sessions,
+    /// The run that the next entry continues or ends. Its record is written only at the end of the batch.
+    open: Option<OpenRun>,
+    /// Whether the state before the batch has such a record.
+    was_open: bool,
 }
 
 impl<'a> Applier<'a> {
@@ -57,7 +60,17 @@ impl<'a> Applier<'a> {
     /// If the state cannot be read.
     pub fn new(base: &'a dyn Reader) -> Result<Self, EngineError> {
         let (store, sessions) = (Store::new(base)?, Sessions::default());
-        Ok(Self { store, sessions })
+        let open = match store.has(Feature::WholeActions) {
+            true => OpenRun::find(base)?,
+            false => None,
+        };
+
+        Ok(Self {
+            store,
+            sessions,
+            was_open: open.is_some(),
+            open,
+        })
     }
 
     /// Drops the events of each entry that has more than `bytes` of them. See [`Applied::skipped`].
@@ -115,7 +128,14 @@ impl<'a> Applier<'a> {
         debug_assert!(index >= self.store.index, "entries are applied in order");
         self.store.index = index;
 
-        let reply = self.perform(proposal.borrow())?;
+        let proposal = proposal.borrow();
+        let reply = match matches!(proposal.action, Action::Upkeep(Upkeep::Continue)) {
+            true => self.continue_run()?,
+            false => {
+                self.close_run()?;
+                self.perform(proposal)?
+            }
+        };
         debug_assert!(
             !self.store.batch.has_savepoint(),
             "each savepoint ends within its log entry"
@@ -127,9 +147,35 @@ impl<'a> Applier<'a> {
         Ok(reply)
     }
 
+    /// Takes the next action of the open run. Only its last entry has its reply.
+    fn continue_run(&mut self) -> Result<Reply, EngineError> {
+        let index = self.store.index;
+        let Some(open) = self.open.as_mut().filter(|open| open.continues_at(index)) else {
+            // The first entry was outdated, so the leader proposes the command again.
+            self.close_run()?;
+            return Ok(Err(Refusal::Misplaced));
+        };
+
+        open.advance(&mut self.store, &mut self.sessions)?;
+        match self.open.take_if(|open| open.is_complete()) {
+            Some(open) => open.close(&mut self.store, &mut self.sessions),
+            None => Ok(Ok(Outcome::Done)),
+        }
+    }
+
+    /// Ends a run whose further entries were lost with their leader.
+    pub(super) fn close_run(&mut self) -> Result<(), EngineError> {
+        match self.open.take() {
+            Some(open) => open.close(&mut self.store, &mut self.sessions).map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// Sets the time of an entry, and runs its command or its step of upkeep.
     fn perform(&mut self, proposal: &Proposal) -> Result<Reply, EngineError> {
-        let Self { store, sessions } = self;
+        let Self {
+            store, sessions, ..
+        } = self;
 
         // Every entry advances the time, even one that is refused.
         date::set_time(store, proposal.now, proposal.date)?;
@@ -171,35 +217,44 @@ impl<'a> Applier<'a> {
         // The tag decides where the reply is kept for a retry.
         #[cfg(feature = "failpoints")]
         let tag = tag.filter(|_| !failpoint::is_on(Switch::NoSessions));
-        let mut answer = |store: &mut Store<'_>| match tag {
-            None => commands::execute(store, command),
-            Some(Tag::Once(id)) => retry::once(store, id, fingerprint, command),
-            Some(Tag::Session {
-                session,
-                seq,
-                first_unacked,
-            }) => {
-                let numbers = (seq, first_unacked);
-                session::apply(store, sessions, session, numbers, fingerprint, command)
-            }
-        };
+        let request = (tag, fingerprint);
 
-        // Usually no large change is running, and the command needs no savepoint.
-        if store.locks.holders().is_empty() {
-            return answer(store);
+        // The reply to several actions is kept after the last one. If it could not be, only the first one runs.
+        let mut actions = None;
+        if let Command::Actions(several) = command {
+            actions = Some(several).filter(|several| several.lengths.len() > 1);
         }
+        let may_continue = actions.is_some() && retry::has_room(store, sessions, tag)?;
+        let execute = |store: &mut Store<'_>| commands::execute(store, command);
 
-        // Otherwise the command may meet a locked key after its first writes, so run it under a savepoint.
-        store.cx.locks.enforce(&mut store.cx.batch);
-        let reply = store.tentatively(answer, Result::is_ok);
-        store.batch.set_locks(Vec::new());
-        let Err(EngineError::Locked { revision }) = reply else {
-            return reply;
+        let answer = store.respecting_locks(|store| match may_continue.then(|| execute(store)) {
+            Some(first @ (Ok(Ok(_)) | Err(_))) => first,
+            Some(refused) => {
+                retry::apply(store, sessions, request, command, |_: &mut Store<'_>| {
+                    refused
+                })
+            }
+            None => retry::apply(store, sessions, request, command, execute),
+        });
+        let reply = match answer {
+            // The command was undone, and has left no reply. So the client can retry it with the same tag.
+            Err(EngineError::Locked { revision }) => {
+                sessions.roll_back();
+                Err(Error::Locked { revision }.into())
+            }
+            other => other?,
         };
 
-        // The command was undone, and has left no reply. So the client can retry it with the same tag.
-        sessions.roll_back();
-        Ok(Err(Error::Locked { revision }.into()))
+        let Some(actions) = actions else {
+            return Ok(reply);
+        };
+        self.open = Some(match reply {
+            Ok(Outcome::Ran(first)) if may_continue => {
+                OpenRun::running(store, actions, request, first)
+            }
+            reply => OpenRun::ended(store, actions, &reply),
+        });
+        Ok(Ok(Outcome::Done))
     }
 
     /// Writes the sessions to the batch, where a [`scratch`](Self::scratch) store looks for them.
@@ -241,6 +296,11 @@ impl<'a> Applier<'a> {
     /// Returns the changes, with the position of the last entry.
     pub fn finish(mut self, last: Option<Position>) -> Applied {
         self.flush_sessions();
+        match &self.open {
+            Some(open) => record::put(&mut self.store.batch, Key::OpenRun, open),
+            None if self.was_open => self.store.batch.delete(Key::OpenRun.encode()),
+            None => {}
+        }
 
         // The position is written with the data. So after a crash, the replay starts exactly where the data ends.
         if let Some(last) = last {

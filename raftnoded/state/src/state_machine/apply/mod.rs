@@ -9,9 +9,11 @@
 //! | --- | --- |
 //! | [`rehearsal`] | Applies the leader's next batch to a scratch state, to run scripts and to learn net effects. |
 //! | [`applier`] | Takes each entry through these stages. |
+//! | [`actions`] | Gives each command of a Redis pipeline its own log entry. |
 //! | [`upkeep`] | Expires, evicts, reclaims, and continues large changes. |
 //! | [`retry`] | Applies a tagged command once, and gives a retry the first reply. |
 
+pub(super) mod actions;
 pub(super) mod applier;
 pub(super) mod rehearsal;
 pub(super) mod retry;

@@ -27,10 +27,10 @@ use raftnoded_base::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimi
 use super::{applier::Applier, retry};
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::commands::script::{self, ScriptId};
-use crate::state_machine::commands::{self, run};
+use crate::state_machine::commands::{self, eviction, run, txn};
 use crate::state_machine::context::{lookup, meter::Meter};
 use crate::state_machine::layout::globals::applied;
-use crate::state_machine::layout::proposal::{self, Action, Proposal};
+use crate::state_machine::layout::proposal::{self, Action, Proposal, Upkeep};
 use crate::state_machine::layout::{keys::Key, namespace};
 use crate::state_machine::reads::kv;
 use crate::state_machine::refusal::{Refusal, StoreError};
@@ -98,7 +98,7 @@ impl Stage<'_, '_> {
         let taken = execute(
             self.store,
             steps,
-            Mode::atomic_if(steps.len() > 1),
+            Mode::atomic_if(steps.len() > 1, 0),
             StepResult::size,
             |store, rest, results| {
                 let result = run::take(store, &rest[0])?;
@@ -216,16 +216,23 @@ impl<'a> Rehearsal<'a> {
     pub fn new(state: &'a dyn Reader) -> Result<Self, EngineError> {
         let mut applier = Applier::new(state)?;
         applier.limit_events(0);
+        applier.close_run()?;
+        applier.flush_sessions();
+
         let index = applied(state)?.map_or(0, |last| last.index + 1);
         Ok(Self { applier, index })
     }
 
-    /// Applies the next entry, so that later scripts see its effects.
+    /// Applies the next entry and its continuations, so that later scripts see its effects.
     pub fn pass(&mut self, entry: &[u8]) -> Result<(), EngineError> {
         // The members will report the reply.
-        let _ = self.applier.apply(self.index, decode(entry)?)?;
+        let mut next = decode(entry)?;
+        for _ in 0..=proposal::continuations(entry) {
+            let _ = self.applier.apply(self.index, &next)?;
+            next.action = Action::Upkeep(Upkeep::Continue);
+            self.index += 1;
+        }
         self.applier.flush_sessions();
-        self.index += 1;
         Ok(())
     }
 
@@ -246,14 +253,12 @@ impl<'a> Rehearsal<'a> {
         if let Action::Write { command, tag, .. } = &mut proposal.action {
             // A retry gets the first reply. Do not run it again, because that would hold up the cluster.
             let is_retry = tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))?;
-            if let Command::Run(run) = command
-                && run.has_scripts()
-            {
-                run.steps = match is_retry {
+            if command.as_run().is_some_and(Run::has_scripts) {
+                let steps = match is_retry {
                     true => Vec::new(),
-                    false => replace_scripts(&mut scratch, run, interpreter, has_time)?,
+                    false => replace_scripts(&mut scratch, command, interpreter, has_time)?,
                 };
-                debug_assert!(!run.has_scripts(), "no script is in the log");
+                set_steps(command, steps);
             } else if !is_retry {
                 // Run the command only to learn its net effect, which decides whether the cluster has room.
                 match net::as_whole(&mut scratch, |store| commands::run(store, command)) {
@@ -275,14 +280,17 @@ impl<'a> Rehearsal<'a> {
         }
 
         // The entry is too large for the log, so remove the steps of the run.
-        if let Action::Write {
-            command: Command::Run(run),
-            ..
-        } = &mut proposal.action
-        {
-            run.steps.clear();
+        if let Action::Write { command, .. } = &mut proposal.action {
+            set_steps(command, Vec::new());
         }
         Ok(Ok(proposal::encode_rehearsed(&proposal, self.index)))
+    }
+}
+
+fn set_steps(command: &mut Command, steps: Vec<Step>) {
+    if let Some(run) = command.as_run_mut() {
+        run.steps = steps;
+        debug_assert!(!run.has_scripts(), "no script is in the log");
     }
 }
 
@@ -317,15 +325,23 @@ fn refused(interpreter: &mut dyn Interpreter, refusal: Refusal) -> Effects {
 /// Takes the steps of a run, and returns those for the log.
 fn replace_scripts(
     scratch: &mut Store<'_>,
-    run: &Run,
+    command: &Command,
     interpreter: &mut dyn Interpreter,
     has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, EngineError> {
+    let Some(run) = command.as_run() else {
+        return Ok(Vec::new());
+    };
+    let mut actions = vec![&run.steps[..]];
+    if let Command::Actions(several) = command {
+        actions = several.each().collect();
+    }
+
     let taken = match run.all_or_none {
         true => admitted(scratch, interpreter, |store, interpreter| {
-            take_all(store, run, interpreter, has_time)
+            take_all(store, run, &actions, interpreter, has_time)
         }),
-        false => take_all(scratch, run, interpreter, has_time),
+        false => take_all(scratch, run, &actions, interpreter, has_time),
     };
     match taken {
         Ok(steps) if !run.all_or_none || steps.len() == run.steps.len() => Ok(steps),
@@ -338,18 +354,23 @@ fn replace_scripts(
     }
 }
 
-/// Takes the steps of a run, and returns those that ran, with each script replaced by its effects.
+/// Takes the actions of a run, and returns the steps that ran, with each script replaced by its effects.
 fn take_all(
     scratch: &mut Store<'_>,
     run: &Run,
+    actions: &[&[Step]],
     interpreter: &mut dyn Interpreter,
     has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, StoreError> {
+    if !txn::all_hold(scratch, &run.compare)? {
+        return Ok(Vec::new());
+    }
+
     // `bytes` is the size of the effects and replies of the scripts so far, and `scripts` is their number.
     let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
     let mut joiner = run::Joiner::default();
 
-    run::take_all(scratch, run, |store, rest, results| {
+    let mut take = |store: &mut Store<'_>, rest: &[Step], results: &mut Vec<StepResult>| {
         // Other steps go into the log as they are. The joiner may take several at once.
         let Step::Script(script) = &rest[0] else {
             let done = results.len();
@@ -394,7 +415,26 @@ fn take_all(
         results.push(StepResult::Scripted(effects.reply.clone()));
         steps.push(Step::Effects(Effects { texts, ..effects }));
         Ok(())
-    })?;
+    };
+
+    let mut replied = 0;
+    for (number, action) in actions.iter().enumerate() {
+        // The members apply each action as a log entry of its own, so do what they do between two.
+        if number > 0 {
+            eviction::evict_grown(scratch, false)?;
+            scratch.index += 1;
+        }
+
+        let mode = Mode::atomic_if(run.all_or_none, replied);
+        let results = match run::take_all(scratch, action, mode, &mut take) {
+            Err(StoreError::Refused(_)) if number > 0 => break,
+            results => results?,
+        };
+        replied += results.iter().map(StepResult::size).sum::<u64>();
+        if results.len() < action.len() || replied > MAX_REPLY || scratch.has_run_enough(0) {
+            break;
+        }
+    }
 
     Ok(steps)
 }

@@ -24,15 +24,18 @@ pub(crate) enum Mode {
     /// effect](crate::state_machine::store::net).
     Atomic,
     /// The remaining operations do not run. The first one always does.
-    Partial,
+    Partial {
+        /// The size that earlier operations have added to the same reply.
+        replied: u64,
+    },
 }
 
 impl Mode {
-    pub(crate) fn atomic_if(is_atomic: bool) -> Self {
+    pub(crate) fn atomic_if(is_atomic: bool, replied: u64) -> Self {
         if is_atomic {
             Self::Atomic
         } else {
-            Self::Partial
+            Self::Partial { replied }
         }
     }
 }
@@ -58,7 +61,7 @@ pub(crate) fn execute<O, R>(
                 // No result can carry this refusal, and an error would hide the effects of the earlier operations. So
                 // end here, and return their results.
                 Err(StoreError::Refused(Refusal::Other(_)))
-                    if mode == Mode::Partial && done > 0 && store.has(Feature::Etcd) =>
+                    if mode != Mode::Atomic && done > 0 && store.has(Feature::Etcd) =>
                 {
                     break;
                 }
@@ -77,8 +80,12 @@ pub(crate) fn execute<O, R>(
                     check_limit(size, store.cost.max_reply())?;
                     store.check_cost()?;
                 }
-                Mode::Partial if size > MAX_REPLY || store.has_run_enough(start) => break,
-                Mode::Partial => {}
+                Mode::Partial { replied }
+                    if replied + size > MAX_REPLY || store.has_run_enough(start) =>
+                {
+                    break;
+                }
+                Mode::Partial { .. } => {}
             }
         }
 
@@ -87,6 +94,6 @@ pub(crate) fn execute<O, R>(
 
     match mode {
         Mode::Atomic => net::as_whole(store, in_order).map(|(results, _)| results),
-        Mode::Partial => in_order(store),
+        Mode::Partial { .. } => in_order(store),
     }
 }

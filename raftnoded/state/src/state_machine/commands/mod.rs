@@ -51,7 +51,7 @@ pub(super) mod schedule;
 pub(super) mod script;
 mod session;
 pub(super) mod settings;
-mod txn;
+pub(super) mod txn;
 pub(super) mod undo;
 
 use common::protocol::{Command, Outcome};
@@ -74,6 +74,7 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::Rename(rename) => Outcome::Renamed(moves::rename(store, rename)?),
         Command::Txn(txn) => Outcome::Txn(txn::run(store, txn)?),
         Command::Run(run) => Outcome::Ran(run::run(store, run)?),
+        Command::Actions(actions) => Outcome::Ran(run::first_action(store, actions)?),
         Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(store, create)?),
         Command::SetNamespace(set) => Outcome::Namespace(namespace::set(store, set)?),
         Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(store, delete)?),

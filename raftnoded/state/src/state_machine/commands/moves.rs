@@ -8,7 +8,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::MoveKey,
-    types::{Condition, PutReply, Rename, RenameReply},
+    types::{Condition, PutReply, Rename, RenameReply, is_draft},
 };
 
 use super::put;
@@ -98,10 +98,18 @@ pub(crate) fn depart(
     arrival: u64,
 ) -> Result<(), StoreError> {
     let (namespace, key) = from;
-    let link = link(namespace, to, entry, arrival);
-    linked(store, link, |store| {
+    let (link, recorded) = (
+        link(namespace, to, entry, arrival),
+        store.recorder.lengths(),
+    );
+    linked(store, key, link, |store| {
         write::remove_key(store, namespace, key, Fate::Spared)
-    })
+    })?;
+
+    if store.recorder.lengths() != recorded {
+        store.events.note_move(namespace, store.cx.index);
+    }
+    Ok(())
 }
 
 /// Writes the entry of a key under its new name.
@@ -116,7 +124,7 @@ pub(crate) fn arrive(
         is_arrival: true,
         ..link(namespace, from, entry, entry.head.revision)
     };
-    linked(store, link, |store| {
+    linked(store, from.1, link, |store| {
         put::moved(store, namespace, key, entry)
     })
 }
@@ -137,13 +145,16 @@ fn link<'a>(own: &str, (namespace, key): Name<'a>, entry: &Found, revision: u64)
 /// Makes a change, and records it as one side of a move.
 fn linked<T>(
     store: &mut Store<'_>,
+    old_key: &[u8],
     link: Link<'_>,
     change: impl FnOnce(&mut Store<'_>) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     let lengths = store.recorder.lengths();
     let result = change(store)?;
 
-    if store.has(Feature::Moves) {
+    // A draft has only ever had a part of its key, so that key is new, and has no name to go back to.
+    let is_published = store.has(Feature::WholeActions) && is_draft(old_key);
+    if store.has(Feature::Moves) && !is_published {
         store.recorder.link(lengths, link);
     }
     Ok(result)

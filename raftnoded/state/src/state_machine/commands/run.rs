@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Command, Effects, ExpiringWrite, Fault, Lookup, Outcome, Run, RunReply, Step, StepResult,
-        StepsReply, TypedPut,
+        Actions, Command, Effects, ExpiringWrite, Fault, Lookup, Outcome, Run, RunReply, Step,
+        StepResult, StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
@@ -18,7 +18,7 @@ use super::{
     executor::{Mode, execute},
     float, moves, put, script, txn,
 };
-use crate::state_machine::context::{bits, elements::State, lookup, meter::Meter};
+use crate::state_machine::context::{Origin, bits, elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{globals::clock, proposal::Policy, record::Life};
 use crate::state_machine::reads::filter;
@@ -26,16 +26,51 @@ use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
 
 pub fn run(store: &mut Store<'_>, run: &Run) -> Result<RunReply, StoreError> {
-    let puts = run.steps.iter().map(|step| {
+    prepare(store, &run.steps);
+    let mode = Mode::atomic_if(run.all_or_none, 0);
+    let holds = txn::all_hold(store, &run.compare)?;
+
+    Ok(RunReply {
+        results: holds.then(|| act(store, &run.steps, mode)).transpose()?,
+        revision: store.index,
+    })
+}
+
+/// Takes only the first of some actions. [`OpenRun`](crate::state_machine::apply::actions::OpenRun) takes the others.
+pub(crate) fn first_action(
+    store: &mut Store<'_>,
+    actions: &Actions,
+) -> Result<RunReply, StoreError> {
+    prepare(store, &actions.run.steps);
+    let mode = Mode::atomic_if(actions.run.all_or_none, 0);
+    let first = actions.each().next().unwrap_or_default();
+
+    Ok(RunReply {
+        results: Some(act(store, first, mode)?),
+        revision: store.index,
+    })
+}
+
+/// Prepares the lookups of the puts among some steps.
+fn prepare(store: &mut Store<'_>, steps: &[Step]) {
+    let puts = steps.iter().map(|step| {
         let (Step::Put(put) | Step::PutTyped(TypedPut { put, .. })) = step else {
             return None;
         };
         Some((&*put.namespace, &*put.key))
     });
     lookup::prepare(&mut store.batch, puts, &mut |_, _| {});
+}
+
+/// Takes the steps of one log entry. Returns the results of those that have run.
+pub(crate) fn act(
+    store: &mut Store<'_>,
+    steps: &[Step],
+    mode: Mode,
+) -> Result<Vec<StepResult>, StoreError> {
     let mut joiner = Joiner::default();
-    let is_whole = run.all_or_none && store.has(Feature::NetEffects);
-    let results = take_all(store, run, |store, steps, results| {
+    let is_whole = mode == Mode::Atomic && store.has(Feature::NetEffects);
+    let results = take_all(store, steps, mode, |store, steps, results| {
         let done = results.len();
         joiner.take(store, steps, results)?;
         match is_whole {
@@ -43,29 +78,22 @@ pub fn run(store: &mut Store<'_>, run: &Run) -> Result<RunReply, StoreError> {
             false => Ok(()),
         }
     })?;
-    store
-        .events
-        .note_pops(&run.steps, results.as_deref().unwrap_or_default());
-    Ok(RunReply {
-        revision: store.index,
-        results,
-    })
+
+    store.events.note_pops(steps, &results);
+    Ok(results)
 }
 
-/// Takes the steps of a run, unless a comparison fails. See [`execute`] for `take`.
+/// Takes steps within the limits of a run. See [`execute`] for `take`.
 pub(crate) fn take_all(
     store: &mut Store<'_>,
-    run: &Run,
+    steps: &[Step],
+    mode: Mode,
     take: impl FnMut(&mut Store<'_>, &[Step], &mut Vec<StepResult>) -> Result<(), StoreError>,
-) -> Result<Option<Vec<StepResult>>, StoreError> {
-    if !txn::all_hold(store, &run.compare)? {
-        return Ok(None);
-    }
-    if run.all_or_none {
+) -> Result<Vec<StepResult>, StoreError> {
+    if mode == Mode::Atomic {
         store.cost.track_changes();
     }
-    let mode = Mode::atomic_if(run.all_or_none);
-    execute(store, &run.steps, mode, StepResult::size, take).map(Some)
+    execute(store, steps, mode, StepResult::size, take)
 }
 
 /// Fails if one of our limits has refused a step.
@@ -361,9 +389,13 @@ pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Opti
 fn apply_effects(store: &mut Store<'_>, effects: &Effects) -> Result<Bytes, StoreError> {
     // The rehearsal has checked the quotas on the same state.
     let mut steps = effects.steps().filter(|it| !matches!(it, Step::Effects(_)));
-    net::deferring_quotas(store, |store| {
+    store.origin = Origin::Script;
+    let taken = net::deferring_quotas(store, |store| {
         steps.try_for_each(|step| take(store, &step).map(drop))
-    })?;
+    });
+    store.origin = Origin::Command;
+    taken?;
+
     script::change_texts(store, &effects.texts)?;
     Ok(effects.reply.clone())
 }

@@ -9,7 +9,7 @@ use super::{
     executor::{Mode, execute},
     put,
 };
-use crate::state_machine::context::lookup;
+use crate::state_machine::context::{Origin, lookup};
 use crate::state_machine::context::{
     bits::{self, Bits},
     elements::State,
@@ -24,6 +24,8 @@ pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
     });
     lookup::prepare(&mut store.batch, puts, &mut |_, _| {});
+    store.origin = Origin::Transaction;
+
     let succeeded = all_hold(store, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,

@@ -13,6 +13,15 @@ use crate::state_machine::layout::record;
 use crate::state_machine::layout::time::Epoch;
 use crate::state_machine::layout::user::Author;
 
+/// The source of a write. It decides whether the write [claims](record::EntryHead::is_claimed) its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    Command,
+    /// Its conditions protect an import or a copy, so it claims nothing.
+    Transaction,
+    Script,
+}
+
 /// The batch, and the facts about the log entry that is being applied to it.
 pub(crate) struct Context<'a> {
     pub batch: Batch<'a>,
@@ -28,6 +37,8 @@ pub(crate) struct Context<'a> {
     /// The leader's policy for the command.
     pub policy: Policy,
     pub author: Author,
+    /// What has asked for the current write.
+    pub origin: Origin,
     /// The access revision, if it was needed.
     pub access: Option<u64>,
     pub cost: Meter,
@@ -50,6 +61,7 @@ impl<'a> Context<'a> {
             level: level(base)?,
             policy: Policy::default(),
             author: Author::default(),
+            origin: Origin::Command,
             access: None,
             cost: Meter::default(),
             locks: Locks::of(base)?,
@@ -60,6 +72,7 @@ impl<'a> Context<'a> {
     /// Starts a command.
     pub fn begin(&mut self, policy: Policy, author: Author) {
         (self.policy, self.author, self.cost) = (policy, author, Meter::new(policy));
+        self.origin = Origin::Command;
     }
 
     /// Returns whether the feature level of the state has a feature.

@@ -22,4 +22,4 @@ pub(super) mod locks;
 pub(super) mod lookup;
 pub(super) mod meter;
 
-pub(crate) use current::Context;
+pub(crate) use current::{Context, Origin};

@@ -229,6 +229,8 @@ pub struct Applied {
     pub purges: Vec<Purge>,
     /// The commands that have erased past values: a purge, the end of a history, or the deletion of a namespace.
     pub erased: Vec<Erased>,
+    /// The namespaces whose histories have recorded that a key has moved away, each with the revision.
+    pub moves: Vec<(String, u64)>,
     /// The messages for subscribers.
     pub messages: Vec<Message>,
     /// Whether `messages` lacks keyspace notifications, because there were too many.
@@ -397,6 +399,13 @@ impl Events {
 
     pub fn note_erased(&mut self, erased: Erased) {
         self.applied.erased.push(erased);
+    }
+
+    /// Notes that a key has moved away. Its earlier events may then be private.
+    pub fn note_move(&mut self, namespace: &str, revision: u64) {
+        let moves = &mut self.applied.moves;
+        moves.pop_if(|(last, earlier)| last == namespace && *earlier <= revision);
+        moves.push((namespace.to_owned(), revision));
     }
 
     /// Notes that a large change has started. Watchers of its keys must not pass it until it is complete.

@@ -37,6 +37,8 @@ pub(crate) const ORDERED: u8 = 1;
 /// The size of the hash of a name. The key then fits in a node of the engine's trees.
 const HASH_BYTES: usize = 14;
 
+pub(crate) type NameHash = [u8; HASH_BYTES];
+
 /// The part of a member that decides its order. The record of a longer one has the whole element.
 pub(crate) const ORDERED_BYTES: usize = 1024;
 
@@ -54,7 +56,7 @@ pub struct Record {
     /// The first position of a list. Otherwise, the [`edge`] of the first ordered record. Scans start there, because
     /// an LSM tree would otherwise walk over its own tombstones.
     pub low: u128,
-    /// The [`edge`] of the last ordered record, unless this is a list.
+    /// The [`edge`] of the last ordered record. A list has its [uses](Self::note_use) here instead.
     pub high: u128,
     /// For a bitmap, `added` is the size of its value. The last block ends there. `last` has the limit on values at its
     /// last change, or 0.
@@ -72,6 +74,19 @@ pub struct Record {
 pub struct Added {
     pub end: End,
     pub count: u64,
+}
+
+/// What a client has done at an end of a list.
+#[derive(Clone, Copy)]
+pub(crate) enum Use {
+    Push,
+    Pop,
+}
+
+impl Use {
+    fn bit(self, end: End) -> u128 {
+        1 << (2 * self as u8 + u8::from(end == End::Back))
+    }
 }
 
 impl Record {
@@ -122,7 +137,18 @@ impl Record {
         (self.kind == CollectionKind::Bitmap && size <= self.short_limit()).then_some(size)
     }
 
-    /// Returns how far the ends of a list have moved towards its back, in sum. A queue moves to where its producers push.
+    /// Notes that a client has used an end of a list.
+    pub(crate) fn note_use(&mut self, kind: Use, end: End) {
+        debug_assert_eq!(self.kind, CollectionKind::List);
+        self.high |= kind.bit(end);
+    }
+
+    /// Returns whether a client has used the front of a list in this way, and whether one has used its back.
+    pub(crate) fn uses(&self, kind: Use) -> [bool; 2] {
+        [End::Front, End::Back].map(|end| self.high & kind.bit(end) != 0)
+    }
+
+    /// Returns how far the ends of a list have moved towards its back, in sum.
     pub(crate) fn drift(&self) -> i128 {
         2 * (self.low as i128 - LIST_START as i128) + i128::from(self.length)
     }
@@ -194,7 +220,8 @@ impl Record {
     }
 }
 
-fn hash(name: &[u8]) -> [u8; HASH_BYTES] {
+/// Returns the hash that stands for the name of an element.
+pub(crate) fn hash(name: &[u8]) -> NameHash {
     let mut start = [0; HASH_BYTES];
     start.copy_from_slice(&Sha256::digest(name)[..HASH_BYTES]);
     start

@@ -62,6 +62,16 @@ pub(crate) enum Feature {
     LargeStores,
     /// RocksDB keeps large values in files of their own. The chunks of a history are cut to suit them.
     ValueFiles,
+
+    /// An undo reverts whole actions. It removes the collections that they have created, and leaves drafts alone.
+    WholeActions,
+    /// An entry notes that a client has claimed its key, so that an undo can tell a lock.
+    Claims,
+    /// A command that empties a collection at once deletes it. A list notes the ends at which it is used, and a history
+    /// notes the members that were removed since it took a collection. A merge relies on both.
+    ExactMerges,
+    /// A purge follows a key through its moves, and no undo copies a value from behind a move that its user cannot see.
+    PrivateMoves,
 }
 
 impl Feature {
@@ -84,6 +94,7 @@ impl Feature {
             Self::Owners | Self::LruCaches | Self::LastingHistories => 3,
             Self::BitmapValues | Self::LeasedUndo | Self::KeptParts => 4,
             Self::Moves | Self::TracedParts | Self::LargeStores | Self::ValueFiles => 5,
+            Self::WholeActions | Self::Claims | Self::ExactMerges | Self::PrivateMoves => 6,
         };
         level >= first_level
     }

@@ -13,7 +13,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{BASE_LEVEL, Command, FIRST_COMMAND_VERSION, decode_sharing},
+    protocol::{Command, FIRST_COMMAND_VERSION, Since, decode_sharing},
     transport::Appender,
     types::{FeatureLevel, Tag},
 };
@@ -47,12 +47,19 @@ enum Head {
     Rehearsed(Write, Option<u64>, Rehearsed),
     /// Any write, and then its [`Policy::scale`].
     Scaled(Write, Option<u64>, Option<Rehearsed>, u64),
+    /// Like `Scaled`, for a write that this many [continuations](Upkeep::Continue) follow.
+    Continued(Write, Option<u64>, Option<Rehearsed>, u64, u32),
 }
 
 impl Head {
     /// Returns the shortest form that has all fields of a write.
-    fn of_write(write: Write, rehearsed: Option<Rehearsed>) -> Self {
+    fn of_write(write: Write, rehearsed: Option<Rehearsed>, command: &Command) -> Self {
         let Write(_, Policy { room, scale, .. }, _) = write;
+        if let Command::Actions(actions) = command {
+            let count = actions.lengths.len().saturating_sub(1) as u32;
+            return Self::Continued(write, room, rehearsed, scale.get(), count);
+        }
+
         match (room, rehearsed) {
             _ if scale != Scale::SMALL => Self::Scaled(write, room, rehearsed, scale.get()),
             (_, Some(rehearsed)) => Self::Rehearsed(write, room, rehearsed),
@@ -156,19 +163,26 @@ pub enum Upkeep {
         /// The size that may stay.
         left: u64,
     },
+    /// Applies the next of the [`Actions`](common::protocol::Actions) in an earlier entry. The leader appends these
+    /// entries together with that one. See [`continuations`].
+    Continue,
 }
 
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
     pub fn encode(&self) -> Vec<u8> {
-        encode_head(BASE_LEVEL, &Head::Upkeep(self.clone()), 0)
+        let since = match *self == Self::Continue {
+            true => Since::RELEASE_7,
+            false => Since::BASE,
+        };
+        encode_head(since.level, &Head::Upkeep(self.clone()), 0)
     }
 }
 
 /// Returns the log entry of a command, without time and date. See [`stamp`].
 pub fn encode(command: &Command, tag: Option<Tag>, policy: Policy, author: Author) -> Vec<u8> {
     let size = postcard::serialize_with_flavor(command, Size::default()).unwrap_or_default();
-    let head = Head::of_write(Write(tag, policy, author), None);
+    let head = Head::of_write(Write(tag, policy, author), None, command);
     extend(encode_head(command.since().level, &head, size), command)
 }
 
@@ -183,7 +197,7 @@ pub(crate) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
             command,
         } => {
             let write = Write(*tag, *policy, proposal.author);
-            let head = Head::of_write(write, Some((*fingerprint, index)));
+            let head = Head::of_write(write, Some((*fingerprint, index)), command);
             extend(encode_head(command.since().level, &head, 0), command)
         }
     };
@@ -195,6 +209,24 @@ pub(crate) fn encode_rehearsed(proposal: &Proposal, index: u64) -> Vec<u8> {
 pub fn level_of(encoded: &[u8]) -> FeatureLevel {
     let version = encoded.first().copied().unwrap_or_default();
     version.saturating_sub(FIRST_COMMAND_VERSION)
+}
+
+/// Returns how many entries of [`Upkeep::Continue`] must directly follow an encoded entry. The last has its reply.
+pub fn continuations(encoded: &[u8]) -> usize {
+    if level_of(encoded) < Since::RELEASE_7.level {
+        return 0;
+    }
+    match postcard::take_from_bytes(encoded.get(FRAME..).unwrap_or_default()) {
+        Ok((Head::Continued(.., count), _)) => count as usize,
+        _ => 0,
+    }
+}
+
+/// Returns the entry that continues an encoded one. It has the same time and date.
+pub fn continuation_of(encoded: &[u8]) -> Vec<u8> {
+    let mut continuation = Upkeep::Continue.encode();
+    continuation[1..FRAME].copy_from_slice(&encoded[1..FRAME]);
+    continuation
 }
 
 /// Returns the date of an encoded entry.
@@ -243,6 +275,7 @@ pub struct Proposal {
 
 /// The action of a log entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "nearly all entries are writes")]
 pub enum Action {
     /// Applies a command of a client.
     Write {
@@ -315,7 +348,10 @@ impl Proposal {
             Head::Write(write) => (write, None, None, Scale::SMALL),
             Head::WriteWithRoom(write, room) => (write, Some(room), None, Scale::SMALL),
             Head::Rehearsed(write, room, rehearsed) => (write, room, Some(rehearsed), Scale::SMALL),
-            Head::Scaled(write, room, rehearsed, by) => (write, room, rehearsed, Scale::new(by)),
+            Head::Scaled(write, room, rehearsed, by)
+            | Head::Continued(write, room, rehearsed, by, _) => {
+                (write, room, rehearsed, Scale::new(by))
+            }
         };
         (policy.room, policy.scale) = (room, scale);
 

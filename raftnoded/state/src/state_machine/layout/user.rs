@@ -49,6 +49,15 @@ pub(crate) fn user_names(
     Ok(names)
 }
 
+/// Returns the id of a user by the name that [`user_names`] gives it.
+pub(crate) fn user_id(reader: &dyn Reader, name: &str) -> Result<Option<u64>, EngineError> {
+    if let Some(removed) = name.strip_prefix('#') {
+        return Ok(removed.parse().ok().filter(|id| *id != 0));
+    }
+    let user: Option<GranteeRecord> = record::find(reader, Key::User(name))?;
+    Ok(user.map(|user| user.id))
+}
+
 /// Replaces each role among some grants by the grants of that role.
 pub(crate) fn with_roles(reader: &dyn Reader, own: Vec<Grant>) -> Result<Vec<Grant>, EngineError> {
     let mut grants = Vec::new();
@@ -84,6 +93,11 @@ impl<'a> KeyRights<'a> {
 
     pub(crate) fn may_read(&self, namespace: &str, key: &[u8]) -> Result<bool, EngineError> {
         self.has(|grant| grant.lets_read(namespace, key))
+    }
+
+    /// Returns whether the user may read each key in each namespace.
+    pub(crate) fn may_read_all(&self) -> Result<bool, EngineError> {
+        self.may_read("*", &[])
     }
 
     pub(crate) fn may_write(&self, name: &KeyName) -> Result<bool, EngineError> {

@@ -144,6 +144,23 @@ impl<'a> Store<'a> {
         result
     }
 
+    /// Runs `change`, and undoes it if it fails because a large change has locked one of its keys.
+    #[inline]
+    pub fn respecting_locks<T, E>(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        // Usually no large change is running, and the change needs no savepoint.
+        if self.locks.holders().is_empty() {
+            return change(self);
+        }
+
+        self.cx.locks.enforce(&mut self.cx.batch);
+        let result = self.tentatively(change, Result::is_ok);
+        self.batch.set_locks(Vec::new());
+        result
+    }
+
     /// Removes the record of a namespace.
     pub fn remove_namespace(&mut self, name: &str) {
         self.batch.delete(Key::Namespace(name).encode());

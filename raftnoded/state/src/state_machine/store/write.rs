@@ -19,11 +19,14 @@
 //! code distinguishes the entry that is `found` from the one that is `live`.
 
 use bytes::Bytes;
-use common::types::{EventKind, Lifetime, NamespaceSettings, Put, PutReply, Rejection, ValueType};
+use common::types::{
+    EventKind, Lifetime, MAX_LOCK_VALUE_BYTES, NamespaceSettings, Put, PutReply, Rejection,
+    ValueType,
+};
 use raftnoded_base::engine::{EngineError, RawKey, Slice};
 
 use super::state::Store;
-use crate::state_machine::context::{Context, bits, lookup};
+use crate::state_machine::context::{Context, Origin, bits, lookup};
 use crate::state_machine::derived::history::{self, kept::Kept};
 use crate::state_machine::derived::{class::Class, expiry, parts, quota};
 use crate::state_machine::layout::collection::Added;
@@ -210,7 +213,7 @@ pub(crate) fn put(
     }
 
     // Write the entry, after the indexes and the parts that depend on the old one.
-    let head = next_head(store, &content, live, life);
+    let head = next_head(store, (put, &content), live, life);
     if namespace_created {
         start_namespace(store, name, &space);
     }
@@ -283,7 +286,7 @@ fn has_kept_expiry(put: &Put, content: &Content<'_>, live: Option<&Found>, life:
 #[inline]
 fn next_head(
     cx: &Context<'_>,
-    content: &Content<'_>,
+    (put, content): (&Put, &Content<'_>),
     live: Option<&Found>,
     life: Life,
 ) -> EntryHead {
@@ -305,7 +308,25 @@ fn next_head(
         life,
         sketch: content.parts_size(),
         value_type: content.value_type().filter(|_| cx.has(Feature::ValueTypes)),
+        is_claimed: matches!(content, Content::Value(_)) && is_claim(cx, put, live),
     }
+}
+
+/// Returns whether a put [claims](EntryHead::is_claimed) its key, or continues the claim of the `live` entry.
+///
+/// Only an unconditional overwrite ends a claim, because no holder of a lock writes without a check.
+#[inline]
+fn is_claim(cx: &Context<'_>, put: &Put, live: Option<&Found>) -> bool {
+    let is_checked = match cx.origin {
+        Origin::Command => put.condition.is_some(),
+        Origin::Transaction => false,
+        Origin::Script => true,
+    };
+    let claims = match live {
+        Some(live) => live.head.is_claimed && (is_checked || put.lifetime == Lifetime::Keep),
+        None => is_checked,
+    };
+    claims && put.value.len() <= MAX_LOCK_VALUE_BYTES && cx.has(Feature::Claims)
 }
 
 /// Disposes of the parts of a replaced entry, unless the new entry has the same ones. Returns the result of

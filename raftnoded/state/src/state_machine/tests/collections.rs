@@ -371,7 +371,7 @@ fn an_undo_keeps_an_element_that_has_moved() {
     store.apply(&[alone(mutate("list", CollectionKind::List, moved))]);
     let undo = Undo {
         namespace: DEFAULT.to_owned(),
-        target: WatchTarget::Prefix(Bytes::new()),
+        target: WatchTarget::Prefix(Bytes::new()).into(),
         revision: Some(store.index),
     };
     let refused = store.apply(&[work(Command::Undo(undo))]).remove(0);

@@ -72,6 +72,7 @@ impl Store {
 
     fn page(&self, range: Range, counts: Option<&etcd::Counts>) -> Result<Page, Error> {
         let limits = etcd::Limits {
+            viewer: 0,
             spend: &|_| Ok(()),
             max_bytes: u64::MAX,
             counts,
@@ -198,6 +199,7 @@ fn a_first_page_reads_few_keys_if_an_earlier_count_or_the_other_keys_help() {
     let first_page = |it: &Store, revision, counts: &etcd::Counts| {
         let work = std::cell::Cell::new(0);
         let limits = etcd::Limits {
+            viewer: 0,
             spend: &|more| {
                 work.set(work.get() + more);
                 Ok(())
@@ -390,7 +392,7 @@ fn an_undo_passes_a_compaction_and_keeps_a_live_lease() {
     it.page(Range { revision, ..all() }, None).unwrap_err();
     let undo = Undo {
         namespace: SPACE.to_owned(),
-        target: WatchTarget::Key("k".into()),
+        target: WatchTarget::Key("k".into()).into(),
         revision: None,
     };
     it.submit(Command::Undo(undo)).unwrap();
@@ -452,6 +454,7 @@ fn a_sifted_watch_gets_all_its_events_or_is_compacted() {
                 range,
                 Cursor::at(from),
                 Some(sieve),
+                0,
                 usize::MAX,
             ) else {
                 assert!(from <= floor);

@@ -37,7 +37,7 @@ fn delete_all() -> Work {
 fn undo(revision: u64) -> Work {
     work(Command::Undo(Undo {
         namespace: DEFAULT.to_owned(),
-        target: WatchTarget::Prefix(Bytes::new()),
+        target: WatchTarget::Prefix(Bytes::new()).into(),
         revision: Some(revision),
     }))
 }
@@ -293,7 +293,7 @@ fn changes_are_filtered_by_revision_and_by_deletion() {
     let count = |revision, only_deleted| {
         let list = ListChanges {
             namespace: DEFAULT.to_owned(),
-            target: WatchTarget::Prefix(Bytes::new()),
+            target: WatchTarget::Prefix(Bytes::new()).into(),
             revision,
             only_deleted,
             with_values: false,

@@ -302,6 +302,7 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::OutcomeEnd(at, id) => {
                 assert!(walk.outcome_ends.insert(id, at).is_none(), "{key} twice");
             }
+            Key::OpenRun => {}
             Key::Outcomes => walk.all_outcomes = record::decode(key, &value).unwrap(),
             Key::Outcome(id) => {
                 assert!(

@@ -22,7 +22,7 @@ pub(super) fn delete_prefix(prefix: &'static str) -> Command {
 pub(super) fn revert(prefix: &'static str, changes: Reverted) -> Revert {
     Revert {
         namespace: SPACE.to_owned(),
-        target: WatchTarget::Prefix(prefix.into()),
+        target: WatchTarget::Prefix(prefix.into()).into(),
         changes,
         unchanged_since: None,
     }
@@ -35,7 +35,7 @@ pub(super) fn undo(prefix: &'static str, revision: u64) -> Command {
 fn undo_key(key: &'static str) -> Undo {
     Undo {
         namespace: SPACE.to_owned(),
-        target: WatchTarget::Key(key.into()),
+        target: WatchTarget::Key(key.into()).into(),
         revision: None,
     }
 }
@@ -162,7 +162,15 @@ fn nothing_shows_half_of_a_large_change() {
     }
     let deleted = get_live(&**store.engine(), &Get::new(SPACE, "a/0/0"), 0);
     assert_eq!(deleted.err().map(Error::from), locked);
-    let watched = events(&*view, SPACE, KeyRange::ALL, Cursor::at(revision), None, 1);
+    let watched = events(
+        &*view,
+        SPACE,
+        KeyRange::ALL,
+        Cursor::at(revision),
+        None,
+        0,
+        1,
+    );
     assert_eq!(watched.err().map(Error::from), locked);
     assert_eq!(describe(&*view, SPACE).unwrap().keys, KEYS);
 
@@ -240,6 +248,7 @@ fn keys_expire_during_an_undo() {
             KeyRange::ALL,
             Cursor::at(revision),
             None,
+            0,
             usize::MAX,
         )
         .unwrap();
@@ -554,7 +563,7 @@ fn a_recovery_at_any_step_keeps_the_large_change_and_the_history() {
         let revisions = [deleted - 1, last, last + 1, last + 1000, later + 999];
         let can_read = revisions.map(|it| Past::new(engine, SPACE, it.into(), 0).is_ok());
         assert_eq!(can_read, [true, true, false, true, false]);
-        let watch = |from| events(engine, SPACE, KeyRange::ALL, Cursor::at(from), None, 1);
+        let watch = |from| events(engine, SPACE, KeyRange::ALL, Cursor::at(from), None, 0, 1);
         let can_watch = [deleted, later + 1000, later + 1001].map(|it| watch(it).is_ok());
         assert_eq!(can_watch, [false, false, true]);
     }

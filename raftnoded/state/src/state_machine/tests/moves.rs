@@ -53,7 +53,7 @@ pub(super) fn of_key(key: &str, changes: Reverted) -> Revert {
     let KeyName { namespace, key } = name(key);
     Revert {
         namespace,
-        target: WatchTarget::Key(key),
+        target: WatchTarget::Key(key).into(),
         changes,
         unchanged_since: None,
     }
@@ -437,7 +437,7 @@ fn a_user_neither_moves_nor_sees_a_name_beyond_the_grants() {
 
         let list = ListChanges {
             namespace: SPACE.to_owned(),
-            target: WatchTarget::Key("t/b".into()),
+            target: WatchTarget::Key("t/b".into()).into(),
             revision: None,
             only_deleted: false,
             with_values: false,
@@ -536,7 +536,7 @@ fn the_revision_of_a_large_undo_that_moved_a_key_back_can_be_undone() {
         store.undo_all(&of_key(undone, Reverted::Latest));
 
         let mut undo = of_key("", Reverted::Revision(revision));
-        undo.target = WatchTarget::Prefix(Bytes::new());
+        undo.target = WatchTarget::Prefix(Bytes::new()).into();
         store.undo_all(&undo);
         assert_eq!(store.shown(), "b=1");
     }
@@ -550,7 +550,7 @@ fn a_rollback_into_a_large_undo_keeps_a_key_that_has_moved_again() {
     store.steps([mv("a", "b"), set("c", "2")]);
 
     let mut undo = of_key("", Reverted::After(revision.into()));
-    undo.target = WatchTarget::Prefix(Bytes::new());
+    undo.target = WatchTarget::Prefix(Bytes::new()).into();
     store.undo_all(&undo);
     assert_eq!(store.shown(), "b=1");
 }

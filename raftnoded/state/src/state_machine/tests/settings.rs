@@ -122,7 +122,7 @@ fn a_history_keeps_the_keys_that_are_evicted_as_it_starts() {
     assert_eq!(configure(&mut store, &lower).unwrap().info.keys, 10);
     let undo = Undo {
         namespace: SPACE.into(),
-        target: WatchTarget::Prefix("".into()),
+        target: WatchTarget::Prefix("".into()).into(),
         revision: Some(store.index),
     };
     configure(&mut store, &change(Change::Clear, None)).unwrap();

@@ -96,14 +96,14 @@ fn a_change_of_only_the_type_is_a_difference_and_is_undone() {
     store.submit(typed("k", "false", Text)).unwrap();
     let query = Diff {
         namespace: SPACE.to_owned(),
-        target: WatchTarget::Prefix(Bytes::new()),
+        target: WatchTarget::Prefix(Bytes::new()).into(),
         from: moment,
         to: None,
         with_values: false,
         limit: 0,
         page: None,
     };
-    let page = diff(&**store.engine(), &query, 0, usize::MAX).unwrap();
+    let page = diff(&**store.engine(), &query, 0, 0, usize::MAX).unwrap();
     assert_eq!(page.differences.len(), 1);
     store
         .submit(Command::Revert(revert("", Reverted::After(moment))))

@@ -257,7 +257,7 @@ fn delete_prefix(namespace: &str) -> Command {
 fn undo(namespace: &str, changes: Reverted) -> Command {
     Command::Revert(Revert {
         namespace: namespace.to_owned(),
-        target: WatchTarget::Prefix("k".into()),
+        target: WatchTarget::Prefix("k".into()).into(),
         changes,
         unchanged_since: None,
     })

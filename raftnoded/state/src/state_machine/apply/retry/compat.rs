@@ -11,7 +11,7 @@ use raftnoded_base::limits::{LEVEL0_REMOVED_REPLIES, LEVEL0_REPLY_BYTES, MAX_ONC
 use serde::{Deserialize, Serialize};
 
 use super::{decode_reply, encode_reply, once_recent};
-use crate::state_machine::commands;
+
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
@@ -33,9 +33,9 @@ pub(crate) struct Outcomes {
 pub(super) fn once(
     store: &mut Store<'_>,
     mut all: Outcomes,
-    id: u128,
-    fingerprint: u64,
+    (id, fingerprint): (u128, u64),
     command: &Command,
+    execute: impl super::Execute,
 ) -> Result<Reply, EngineError> {
     let key = Key::Outcome(id);
     if let Some(stored) = store.batch.get(&key.encode())? {
@@ -46,9 +46,9 @@ pub(super) fn once(
     // reply has the new format.
     remove_expired(store, &mut all)?;
     let reply = if store.has(Feature::CompactReplies) {
-        once_recent(store, id, fingerprint, command)?
+        once_recent(store, id, fingerprint, command, execute)?
     } else if all.bytes < MAX_ONCE_BYTES {
-        let reply = commands::execute(store, command)?;
+        let reply = execute(store)?;
         let stored = encode_reply(fingerprint, command, &reply);
         all.bytes += size(&stored);
         store.batch.put(key.encode(), stored);

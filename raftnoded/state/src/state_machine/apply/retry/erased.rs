@@ -71,8 +71,7 @@ fn source(command: &Command, has_succeeded: bool, result: usize) -> Source<'_> {
         }
         // Each value names its key.
         Command::Etcd(write) => named(&write.namespace, []),
-        Command::Run(run) => source_of_step(run.steps.get(result)?),
-        _ => None,
+        other => source_of_step(other.as_run()?.steps.get(result)?),
     }
 }
 

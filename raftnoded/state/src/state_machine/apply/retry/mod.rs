@@ -31,13 +31,14 @@ use common::{
 use raftnoded_base::engine::{EngineError, Reader, Slice};
 use serde::Serialize;
 
-use crate::state_machine::commands::{self, run};
+use crate::state_machine::commands::run;
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, record};
 use crate::state_machine::refusal::{self, Reply, StoredReply};
 use crate::state_machine::store::Store;
 use erased::has_erased;
+use session::Sessions;
 
 /// Returns the stored reply to an earlier attempt, unless its values were
 /// [erased](crate::state_machine::derived::erasure).
@@ -82,11 +83,6 @@ fn encode_reply(fingerprint: u64, command: &Command, reply: &Reply) -> Slice {
     record::encode(&kept_reply(fingerprint, command, reply))
 }
 
-/// Returns whether a state has the reply for a tag.
-pub fn has_reply(state: &dyn Reader, tag: Tag) -> Result<bool, EngineError> {
-    is_answered(&Context::new(state)?, tag)
-}
-
 /// Returns whether an earlier attempt has left its reply.
 pub(crate) fn is_answered(cx: &Context<'_>, tag: Tag) -> Result<bool, EngineError> {
     match tag {
@@ -104,21 +100,70 @@ pub(crate) fn is_answered(cx: &Context<'_>, tag: Tag) -> Result<bool, EngineErro
     }
 }
 
+/// Runs a command unless it is a retry, and keeps its reply under its tag. `execute` runs it.
+pub(super) fn apply(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    (tag, fingerprint): (Option<Tag>, u64),
+    command: &Command,
+    execute: impl Execute,
+) -> Result<Reply, EngineError> {
+    match tag {
+        None => execute(store),
+        Some(Tag::Once(id)) => once(store, id, fingerprint, command, execute),
+        Some(Tag::Session {
+            session,
+            seq,
+            first_unacked,
+        }) => {
+            let numbers = (session, seq, first_unacked);
+            session::apply(store, sessions, numbers, fingerprint, command, execute)
+        }
+    }
+}
+
+/// Runs a command, and returns its reply.
+pub(crate) trait Execute: FnOnce(&mut Store<'_>) -> Result<Reply, EngineError> {}
+
+impl<F: FnOnce(&mut Store<'_>) -> Result<Reply, EngineError>> Execute for F {}
+
+/// Returns whether [`apply`] would run a command with this tag, and keep any reply of it.
+pub(super) fn has_room(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    tag: Option<Tag>,
+) -> Result<bool, EngineError> {
+    match tag {
+        None => Ok(true),
+        Some(Tag::Once(id)) => {
+            let old: compat::Outcomes =
+                record::find(&store.batch, Key::Outcomes)?.unwrap_or_default();
+            Ok(old.bytes == 0 && recent::find(store, id)?.is_none() && recent::has_room(store)?)
+        }
+        Some(Tag::Session {
+            session,
+            seq,
+            first_unacked,
+        }) => session::has_room(store, sessions, (session, seq, first_unacked)),
+    }
+}
+
 /// Applies a command with its own id, or returns the reply to an earlier attempt.
-pub(crate) fn once(
+fn once(
     store: &mut Store<'_>,
     id: u128,
     fingerprint: u64,
     command: &Command,
+    execute: impl Execute,
 ) -> Result<Reply, EngineError> {
-    bug!(NoIdempotency, return commands::execute(store, command));
+    bug!(NoIdempotency, return execute(store));
 
     // The first attempt may precede an upgrade. So use the format of level 0 until its last reply has expired.
     let all: compat::Outcomes = record::find(&store.batch, Key::Outcomes)?.unwrap_or_default();
     if store.has(Feature::CompactReplies) && all.bytes == 0 {
-        return once_recent(store, id, fingerprint, command);
+        return once_recent(store, id, fingerprint, command, execute);
     }
-    compat::once(store, all, id, fingerprint, command)
+    compat::once(store, all, (id, fingerprint), command, execute)
 }
 
 /// Does the work of [`once`] with the tables of [`recent`].
@@ -127,6 +172,7 @@ fn once_recent(
     id: u128,
     fingerprint: u64,
     command: &Command,
+    execute: impl Execute,
 ) -> Result<Reply, EngineError> {
     // A retry gets the first reply, and changes nothing.
     if let Some((key, stored)) = recent::find(store, id)? {
@@ -138,7 +184,7 @@ fn once_recent(
         return Ok(Err(Rejection::SessionRequired.into()));
     }
 
-    let reply = commands::execute(store, command)?;
+    let reply = execute(store)?;
     recent::store(store, id, &encode_reply(fingerprint, command, &reply))?;
     Ok(reply)
 }

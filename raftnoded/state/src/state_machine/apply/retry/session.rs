@@ -38,8 +38,7 @@ use common::{
 use raftnoded_base::engine::{Batch, EngineError, Reader};
 use raftnoded_base::limits::{LARGE_SESSION_REPLY, MAX_SESSION_BYTES, SMALL_SESSION_REPLY};
 
-use super::{decode_reply, kept_reply};
-use crate::state_machine::commands;
+use super::{Execute, decode_reply, kept_reply};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::record::{self, SessionRecord};
@@ -337,31 +336,57 @@ pub(crate) fn expire(
     Ok(())
 }
 
-/// Applies a command of a session, or returns the reply to an earlier attempt.
-pub fn apply(
-    store: &mut Store<'_>,
-    sessions: &mut Sessions,
-    id: u64,
-    (seq, first_unacked): (u64, u64),
-    fingerprint: u64,
-    command: &Command,
-) -> Result<Reply, EngineError> {
+/// The id of a session, the number of a command, and the lowest number that its client still waits for.
+type Numbers = (u64, u64, u64);
+
+/// Returns the session of a command, and the start of its window with that command.
+fn window<'s>(
+    store: &Store<'_>,
+    sessions: &'s mut Sessions,
+    (id, seq, first_unacked): Numbers,
+) -> Result<Result<(&'s Open, u64), Rejection>, EngineError> {
     // Find the session. A missing one, an expired one and that of another user all look the same to the client.
-    let expired = || Ok(Err(Rejection::SessionExpired { session: id }.into()));
-    let Some(open) = sessions.open(&store.batch, id)? else {
-        return expired();
+    let is_usable = |open: &&mut Open| {
+        let session = open.record;
+        store.clock < time::after(session.used, session.ttl) && session.owner == store.author.user
     };
-    let (session, small_numbers) = (open.record, open.present);
-    let has_expired = time::after(session.used, session.ttl) <= store.clock;
-    if has_expired || session.owner != store.author.user {
-        return expired();
-    }
+    let Some(open) = sessions.open(&store.batch, id)?.filter(is_usable) else {
+        return Ok(Err(Rejection::SessionExpired { session: id }));
+    };
 
     // Reject a number outside of the window. An earlier number may have been applied, but its reply is gone.
-    let low = session.low.max(first_unacked);
-    if seq.wrapping_sub(low) >= SESSION_WINDOW {
-        return Ok(Err(Rejection::TagOutOfWindow { seq, low }.into()));
-    }
+    let low = open.record.low.max(first_unacked);
+    Ok(match seq.wrapping_sub(low) < SESSION_WINDOW {
+        true => Ok((open, low)),
+        false => Err(Rejection::TagOutOfWindow { seq, low }),
+    })
+}
+
+/// Returns whether [`apply`] would run a command, and keep any reply of it.
+pub(super) fn has_room(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    numbers @ (_, seq, _): Numbers,
+) -> Result<bool, EngineError> {
+    let is_new =
+        window(store, sessions, numbers)?.is_ok_and(|(open, _)| !is_saved(&open.record, seq));
+    Ok(is_new && session_bytes(store, sessions, store.author.user)? < MAX_SESSION_BYTES)
+}
+
+/// Applies a command of a session, or returns the reply to an earlier attempt.
+pub(super) fn apply(
+    store: &mut Store<'_>,
+    sessions: &mut Sessions,
+    numbers @ (id, seq, _): Numbers,
+    fingerprint: u64,
+    command: &Command,
+    execute: impl Execute,
+) -> Result<Reply, EngineError> {
+    let (open, low) = match window(store, sessions, numbers)? {
+        Ok(found) => found,
+        Err(rejection) => return Ok(Err(rejection.into())),
+    };
+    let (session, small_numbers) = (open.record, open.present);
 
     // A retry gets the first reply, and changes nothing.
     if is_saved(&session, seq) {
@@ -373,8 +398,8 @@ pub fn apply(
     let acknowledged = low - session.low;
     let bytes = remove_replies(store, sessions, id, &session, small_numbers, acknowledged)?;
     let (reply, is_applied) = match bytes < MAX_SESSION_BYTES || command.only_reads() {
-        true => (commands::execute(store, command)?, true),
-        false => match execute_if_small(store, fingerprint, command)? {
+        true => (execute(store)?, true),
+        false => match execute_if_small(store, fingerprint, command, execute)? {
             Some(reply) => (reply, true),
             None => (Err(Rejection::SessionRequired.into()), false),
         },
@@ -458,9 +483,10 @@ fn execute_if_small(
     store: &mut Store<'_>,
     fingerprint: u64,
     command: &Command,
+    execute: impl Execute,
 ) -> Result<Option<Reply>, EngineError> {
     let execute = |store: &mut Store<'_>| {
-        let reply = commands::execute(store, command)?;
+        let reply = execute(store)?;
         let size = record::size(&kept_reply(fingerprint, command, &reply));
         Ok((size <= LARGE_SESSION_REPLY).then_some(reply))
     };

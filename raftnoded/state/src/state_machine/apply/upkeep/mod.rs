@@ -58,5 +58,7 @@ pub(super) fn run(
         } => large::unspare(recorder, cx, namespace, revision),
         Upkeep::Trim { namespace, bytes } => limits::trim(recorder, cx, namespace, bytes),
         Upkeep::Release { namespace, left } => kept::release(recorder, cx, namespace, left),
+        // The applier takes those that have a run to continue.
+        Upkeep::Continue => Ok(()),
     }
 }

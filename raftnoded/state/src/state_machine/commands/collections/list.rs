@@ -12,13 +12,23 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
-use crate::state_machine::layout::collection;
+use crate::state_machine::layout::collection::{self, Use};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
-/// Adds values one after the other.
+/// Adds the values of a client one after the other.
 pub(super) fn push(
+    list: &mut Writer<'_, '_>,
+    end: End,
+    values: &[Bytes],
+) -> Result<(), StoreError> {
+    list.note_use(Use::Push, end);
+    extend(list, end, values)
+}
+
+/// Like [`push`], for a list that is loaded. That says nothing about the end at which its producers push.
+pub(super) fn extend(
     list: &mut Writer<'_, '_>,
     end: End,
     values: &[Bytes],
@@ -29,7 +39,7 @@ pub(super) fn push(
             new.reverse();
             0
         }
-        // The positions then show at which end a queue grows, which a merge needs.
+        // Without `Feature::ExactMerges`, a merge reads from the positions at which end a queue grows.
         End::Back if list.has(Feature::KeptParts) => return list.append(&new),
         End::Back => list.len(),
     };
@@ -41,6 +51,7 @@ pub(super) fn pop(
     end: End,
     count: u64,
 ) -> Result<Vec<Element>, StoreError> {
+    list.note_use(Use::Pop, end);
     let (length, count) = (list.len(), count.min(list.len()));
     match end {
         End::Front => list.splice(0..count, &[]),
@@ -140,7 +151,9 @@ pub(super) fn remove(
     limit: u64,
 ) -> Result<Answer, StoreError> {
     let found = search(&list.read(), value, from, (0, limit), u64::MAX)?;
-    if let (Some(one), Some(other)) = (found.first(), found.last()) {
+    if found.len() > 1 && found.len() as u64 == list.len() && list.may_clear() {
+        list.clear()?;
+    } else if let (Some(one), Some(other)) = (found.first(), found.last()) {
         let ranks = *one.min(other)..one.max(other) + 1;
         let mut kept = list.read().ranked(ranks.clone())?;
         kept.retain(|element| element.name() != value);
@@ -152,7 +165,9 @@ pub(super) fn remove(
 pub(super) fn keep(list: &mut Writer<'_, '_>, first: i64, last: i64) -> Result<Answer, StoreError> {
     let (length, kept) = (list.len(), ranks(first, last, list.len()));
     let count = kept.end - kept.start;
-    if length - count > count.max(MANY_ELEMENTS) {
+    if count == 0 && list.may_clear() {
+        list.clear()?;
+    } else if length - count > count.max(MANY_ELEMENTS) {
         let kept = list.read().ranked(kept)?;
         list.restart()?;
         list.splice(0..0, &kept)?;

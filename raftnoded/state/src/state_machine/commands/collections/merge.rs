@@ -8,43 +8,59 @@ use common::{
     protocol::End,
     types::{CollectionKind, Element},
 };
+use raftnoded_base::engine::Reader;
 use raftnoded_base::limits::{MAX_MERGED, MERGE_STEP};
 
 use super::{
     group, stream,
     writer::{Target, Writer},
 };
+use crate::state_machine::context::Context;
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
-use crate::state_machine::layout::collection::{Added, Record};
+use crate::state_machine::layout::collection::{self, Added, NameHash, Record, Use};
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
 /// Returns whether [`merge`] can add `newer` to `old`. It then exceeds no limit.
-pub(crate) fn is_possible(old: &Record, newer: &Record) -> bool {
+pub(crate) fn is_possible(cx: &Context<'_>, old: &Record, newer: &Record) -> bool {
     let records = newer.length + newer.groups.map_or(0, u64::from);
     let is_in_order = old.kind != CollectionKind::Stream
         || newer.length == 0
         || newer.low > old.counters.last.into();
     old.kind == newer.kind
         && old.kind != CollectionKind::Bitmap
+        && (old.kind != CollectionKind::List || place_of(cx, old, newer).is_some())
         && is_in_order
         && records <= MAX_MERGED.0
         && newer.bytes <= MAX_MERGED.1
 }
 
-/// Returns where [`merge`] puts the newer elements, if the collections are lists.
+/// Returns where [`merge`] puts the newer elements, if the collections are lists and that is known.
 ///
-/// The old jobs of a queue stay ahead of the newer ones, at whichever end its producers push.
-pub(crate) fn place_of(old: &Record, newer: &Record) -> Option<Added> {
+/// They go where they would be without the delete. So the old jobs of a queue stay ahead.
+pub(crate) fn place_of(cx: &Context<'_>, old: &Record, newer: &Record) -> Option<Added> {
     if old.kind != CollectionKind::List {
         return None;
     }
 
-    let end = match old.drift() + newer.drift() < 0 {
-        true => End::Front,
-        false => End::Back,
+    let ([old_front, old_back], [new_front, new_back]) = (old.uses(Use::Pop), newer.uses(Use::Pop));
+    let is_at_front = match (
+        newer.uses(Use::Push),
+        [old_front || new_front, old_back || new_back],
+    ) {
+        _ if !cx.has(Feature::ExactMerges) => old.drift() + newer.drift() < 0,
+        ([front, back], _) if front != back => front,
+        // Workers also put jobs back, at the end from which they take them.
+        (_, [front, back]) if front != back => back,
+        _ => match old.uses(Use::Push) {
+            [front, back] if front != back => front,
+            _ => return None,
+        },
     };
+
+    let end = if is_at_front { End::Front } else { End::Back };
     let count = newer.length;
     Some(Added { end, count })
 }
@@ -65,7 +81,7 @@ pub(crate) fn merge(
     let groups = group::change::starts(&source)?;
 
     let mut merged = old;
-    if place_of(&old, &newer).is_some_and(|added| added.end == End::Front) {
+    if place_of(store, &old, &newer).is_some_and(|added| added.end == End::Front) {
         for values in elements.rchunks(MERGE_STEP) {
             merged = step(store, name, merged, |list| list.splice(0..0, values))?;
         }
@@ -82,6 +98,23 @@ pub(crate) fn merge(
     }
     merged.counters.last = merged.counters.last.max(newer.counters.last);
     Ok(merged)
+}
+
+/// Removes members from a kept collection, by the hashes of their names. Returns the record of the others.
+pub(crate) fn remove(
+    store: &mut Store<'_>,
+    name: (&str, &Bytes),
+    mut set: Record,
+    members: &[NameHash],
+) -> Result<Record, StoreError> {
+    for hash in members {
+        let place = set.place(collection::NAMED, hash);
+        if let Some(stored) = store.batch.get(&place)? {
+            let member = collection::decode(&place, &stored)?;
+            set = step(store, name, set, |set| set.remove(&member))?;
+        }
+    }
+    Ok(set)
 }
 
 /// Removes the newer elements from a merged list. Returns the record of the old ones.

@@ -356,7 +356,7 @@ fn load(
     for element in elements {
         match element {
             Element::Plain(value) if kind == CollectionKind::List => {
-                list::push(&mut writer, End::Back, std::slice::from_ref(value))?;
+                list::extend(&mut writer, End::Back, std::slice::from_ref(value))?;
             }
             Element::Field(..) if kind == CollectionKind::Bitmap => {
                 let (start, bytes) = element.block().ok_or(Fault::Unsupported)?;

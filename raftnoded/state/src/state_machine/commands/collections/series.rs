@@ -1,6 +1,8 @@
 //! Consecutive steps that change one collection in the same way.
 //!
-//! The clients of a queue share a log entry. Most of the work of a push is for the key: the lookup, the quota, the
+//! A transaction may push many jobs, and before feature level 6 the clients of a queue shared a log entry.
+//!
+//! Most of the work of a push is for the key: the lookup, the quota, the
 //! history and the event. So a series of steps does that once. It is one change, with one version and one event.
 
 use std::mem::discriminant;
@@ -16,6 +18,7 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::state_machine::context::{elements::to_usize, meter::check_answer};
+use crate::state_machine::layout::collection::Use;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
@@ -92,6 +95,7 @@ fn pop_all<'a>(
         answers.push(Answer::Numbered(0, elements));
     }
     drop(records);
+    list.note_use(Use::Pop, from);
     list.shorten(from, &popped)?;
     Ok(answers)
 }

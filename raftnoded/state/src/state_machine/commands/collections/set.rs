@@ -1,5 +1,7 @@
 //! Sets and sorted sets.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use common::{
     protocol::{AddRule, Answer, End, Fault, Sample, Selection, Span},
@@ -106,12 +108,29 @@ pub(super) fn add_score(
 /// Removes members or fields, and returns their number.
 pub(super) fn remove(set: &mut Writer<'_, '_>, names: &[Bytes]) -> Result<u64, StoreError> {
     let before = set.len();
+    names.iter().for_each(|name| set.note_removal(name));
+
+    // The removal of all members at once is a delete. That of the last one is how a worker finishes its job.
+    if before > 1 && names.len() as u64 >= before && set.may_clear() && has_only(set, names)? {
+        set.clear()?;
+        return Ok(before);
+    }
+
     for name in names {
         if let Some(element) = set.read().named(name)? {
             set.remove(&element)?;
         }
     }
     Ok(before - set.len())
+}
+
+/// Returns whether each member of a set has one of some names.
+fn has_only(set: &Writer<'_, '_>, names: &[Bytes]) -> Result<bool, StoreError> {
+    let mut found = 0;
+    for name in BTreeSet::from_iter(names) {
+        found += u64::from(set.read().named(name)?.is_some());
+    }
+    Ok(found == set.len())
 }
 
 /// Removes the first elements of a span from one of its ends, and returns them.
@@ -124,13 +143,20 @@ pub(super) fn take(
     let mut selection = Selection::from(span);
     (selection.from, selection.limit) = (from, limit);
     let elements = set.read().select(&selection)?;
-    elements.iter().try_for_each(|it| set.remove(it))?;
+    elements
+        .iter()
+        .try_for_each(|element| set.discard(element))?;
     Ok(elements)
 }
 
 pub(super) fn remove_span(set: &mut Writer<'_, '_>, span: &Span) -> Result<Answer, StoreError> {
     let before = set.len();
-    if before > 0 && set.read().is_all(span) {
+    let is_all = before > 0 && set.read().is_all(span);
+    // The bounds of a span may lie around all members, although they do not show that.
+    let may_be_all = matches!(span, Span::Names(..)) && set.may_clear();
+    if (is_all && set.may_clear()) || (may_be_all && set.read().count(span)? == before) {
+        set.clear()?;
+    } else if is_all {
         set.restart()?;
     } else {
         take(set, span.clone(), End::Front, u64::MAX)?;
@@ -144,7 +170,7 @@ pub(super) fn pop_random(set: &mut Writer<'_, '_>, sample: Sample) -> Result<Ans
         ..sample
     };
     let chosen = sample::choose(&set.read(), distinct)?;
-    chosen.iter().try_for_each(|it| set.remove(it))?;
+    chosen.iter().try_for_each(|element| set.discard(element))?;
     Ok(Answer::Elements(chosen))
 }
 
@@ -161,7 +187,7 @@ pub(super) fn move_member(
         source.with_key(to).read(store)?;
     }
     if let Some(element) = found.as_ref().filter(|_| to != source.key) {
-        source.change(store, |set| set.remove(element))?;
+        source.change(store, |set| set.discard(element))?;
         let elements = std::slice::from_ref(element);
         source
             .with_key(to)

@@ -79,7 +79,9 @@ fn remove_some(writer: &mut Writer<'_, '_>, span: &Span, limit: u64) -> Result<A
     }
     match writer.kind() == CollectionKind::List {
         true => writer.shorten(end, &elements)?,
-        false => elements.iter().try_for_each(|it| writer.remove(it))?,
+        false => elements
+            .iter()
+            .try_for_each(|element| writer.discard(element))?,
     }
     Ok(Answer::Shrunk(elements.len() as u64, has_more))
 }

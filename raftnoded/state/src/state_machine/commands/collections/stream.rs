@@ -74,6 +74,15 @@ pub(super) fn trimmed(length: u64, trim: Trim) -> (Span, u64) {
 pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, StoreError> {
     let before = stream.len();
     let (span, limit) = trimmed(before, trim);
+    let newest = stream.read().record.high;
+    let is_all = match trim.keep {
+        Retained::Newest(_) => limit == before,
+        Retained::From(id) => newest < u128::from(id) && limit >= before,
+    };
+
+    if is_all && group::change::clear(stream)? {
+        return Ok(before);
+    }
     if span == Span::ALL && limit > (before - limit).max(MANY_ELEMENTS) {
         let kept = stream.read().ranked(limit..before)?;
         group::change::restart(stream)?;

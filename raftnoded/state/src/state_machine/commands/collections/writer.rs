@@ -13,7 +13,7 @@ use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;
-use crate::state_machine::layout::collection::{self, Record};
+use crate::state_machine::layout::collection::{self, Record, Use};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -86,6 +86,8 @@ pub(crate) struct Writer<'a, 'b> {
     pub overwritten: Vec<u8>,
     /// The disposal of the previous parts of the key.
     former: Fate,
+    /// The members that a client wants gone, whether the collection has had them or not.
+    removed: Vec<Bytes>,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -124,6 +126,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             class: Class::Data,
             overwritten: Vec::new(),
             former: Fate::Spared,
+            removed: Vec::new(),
         }
     }
 
@@ -134,10 +137,46 @@ impl<'a, 'b> Writer<'a, 'b> {
         self.start(Fate::Dropped)
     }
 
+    /// Returns whether [`clear`](Self::clear) is possible. The history needs the elements as the entry has them.
+    pub(super) fn may_clear(&self) -> bool {
+        !self.is_changed && self.len() > 0 && self.has(Feature::ExactMerges)
+    }
+
+    /// Removes all elements in constant time, and gives them to the history, as a delete does.
+    pub(super) fn clear(&mut self) -> Result<(), StoreError> {
+        debug_assert!(self.may_clear());
+        self.start(Fate::Kept)
+    }
+
+    /// Notes that a client has used an end of a list. It is stored only if the list changes.
+    pub(super) fn note_use(&mut self, kind: Use, end: End) {
+        if self.has(Feature::ExactMerges) {
+            self.record.note_use(kind, end);
+        }
+    }
+
+    /// Notes that a client wants a member gone, so that no merge brings it back.
+    pub(super) fn note_removal(&mut self, name: &Bytes) {
+        if self.record.has_names() && self.has(Feature::ExactMerges) {
+            self.removed.push(name.clone());
+        }
+    }
+
+    /// Removes an element that the collection has, because a client wants it gone.
+    pub(super) fn discard(&mut self, element: &Element) -> Result<(), StoreError> {
+        self.note_removal(element.name());
+        self.remove(element)
+    }
+
     fn start(&mut self, former: Fate) -> Result<(), StoreError> {
         self.former = former;
         self.record = Record {
             counters: self.record.counters,
+            high: if self.kind() == CollectionKind::List {
+                self.record.high
+            } else {
+                0
+            },
             ..Record::new(parts::next_id(&self.store.batch)?, self.record.kind)
         };
         (self.is_new, self.is_changed, self.has_id) = (true, true, false);
@@ -406,6 +445,13 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Stores the entry, or deletes it if no elements are left.
     pub(super) fn finish(mut self, lifetime: Lifetime) -> Result<(), StoreError> {
         let Target { namespace, key, .. } = self.target;
+        if !self.removed.is_empty()
+            && let Some(space) = self.store.namespace(namespace)?
+        {
+            let Store { recorder, cx, .. } = &mut *self.store;
+            recorder.note_removals(cx, (space.id, key), &self.removed)?;
+        }
+
         if !self.is_changed {
             return Ok(());
         }

@@ -32,6 +32,8 @@ pub struct Limits<'a> {
     pub max_bytes: u64,
     /// A command has none, because its work must be the same on all members.
     pub counts: Option<&'a Counts>,
+    /// The user who gets the values. See [`Past::seen_by`].
+    pub viewer: u64,
 }
 
 type Records<'a> = Box<dyn Iterator<Item = Result<(Bytes, Slice), EngineError>> + 'a>;
@@ -66,7 +68,7 @@ impl<'a> State<'a> {
             revision = floor;
         }
         let past = (revision < newest).then(|| Past::within(reader, space.name, revision, newest));
-        let past = past.transpose()?;
+        let past = past.transpose()?.map(|past| past.seen_by(limits.viewer));
         match (&past, limits.counts) {
             // A command must not scan a history without a limit.
             (Some(past), None) => past.for_each_later_change(|| (limits.spend)(ETCD_VISIT_WORK))?,

@@ -22,6 +22,7 @@ use super::{
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::context::lookup;
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{entry::pair, keys::Key, record::NamespaceRecord};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::{Refusal, StoreError};
@@ -189,6 +190,11 @@ fn metered<T>(store: &Store<'_>, read: impl FnOnce(Limits<'_>) -> T) -> T {
         spend: &spend,
         max_bytes: MAX_REPLY,
         counts: None,
+        viewer: if store.has(Feature::PrivateMoves) {
+            store.author.user
+        } else {
+            0
+        },
     })
 }
 

@@ -44,7 +44,7 @@ fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
         log.check_changes(revision)?;
         return Ok(Some(revision));
     }
-    let (range, mut latest) = (KeyRange::from(&undo.target), None);
+    let (range, mut latest) = (KeyRange::from(&undo.target.keys), None);
     log.visit(u64::MAX, true, |change| {
         if change.head.kind == EventKind::Expire || !range.contains(change.key) {
             return CONTINUE;
@@ -57,7 +57,7 @@ fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
 
 /// Returns the keys that an undo reverts, and a reply that names its revision.
 fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoReply), StoreError> {
-    let (namespace, range) = (undo.namespace.clone(), KeyRange::from(&undo.target));
+    let (namespace, range) = (undo.namespace.clone(), KeyRange::from(&undo.target.keys));
 
     // Collect the keys that the revision has changed, and look for a later change of one of them. `last` is the head of
     // the last change to revert.

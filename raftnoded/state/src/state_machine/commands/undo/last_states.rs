@@ -1,8 +1,8 @@
 //! Finds the collections that one revision has first changed or created, and then deleted.
 //!
-//! The commands of several Redis clients may share a revision. So a worker may pop a job, or a producer may create the
-//! queue, in the revision that deletes it. The first change of that key then has nothing to restore. An undo that merges
-//! reverts the delete instead, which has the last state of the queue.
+//! A transaction or a script may pop a job, or create the queue, before it deletes that. Before feature level 6, so
+//! could the commands of several Redis clients. The first change of that key then has nothing to restore. An undo
+//! that merges reverts the delete instead, which has the last state of the queue.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,6 @@ use crate::state_machine::derived::history::log::{
     CONTINUE, Change, ChangePosition, Log, Replaced, STOP,
 };
 use crate::state_machine::layout::{entry, keys::Key};
-use crate::state_machine::range::KeyRange;
 
 /// The deletes that stand in for the first change of their key.
 #[derive(Clone, Default)]
@@ -24,14 +23,8 @@ pub(super) struct LastStates {
 
 impl LastStates {
     /// Searches the first revision of a scope. A collection that a later one has both created and deleted is scratch.
-    pub(super) fn find(
-        log: &Log<'_>,
-        scope: Scope,
-        range: KeyRange<'_>,
-    ) -> Result<Self, EngineError> {
-        let Some(before) = scope.before() else {
-            return Ok(Self::default());
-        };
+    pub(super) fn find(log: &Log<'_>, scope: &Scope<'_>) -> Result<Self, EngineError> {
+        let before = scope.selected.before();
 
         // Find the first delete of each collection that the same revision has written.
         let mut deletes = BTreeMap::new();
@@ -40,7 +33,8 @@ impl LastStates {
             if head.revision > before + 1 {
                 return STOP;
             }
-            if head.gives_parts && head.old_revision > before && range.contains(change.key) {
+            if head.gives_parts && head.old_revision > before && scope.selected.has_key(change.key)
+            {
                 let delete = (change.place, Role::First);
                 deletes.entry(scope::hash(change.key)).or_insert(delete);
             }

@@ -11,12 +11,14 @@
 //! | [`parts`] | The rules for collections and Bloom filters. |
 //! | [`last_states`] | Finds the collections that one revision has both changed and deleted. |
 //! | [`tally`] | Adds up the effects, and checks the quotas. |
-//! | [`deletes`] | Finds the deleted collections that the plan leaves out. |
+//! | [`deletes`] | Finds the losses of collections that the user may mean. |
 //! | [`restore`], [`move_back`] | Apply a piece of a plan. |
 //! | [`compat`] | The undo of feature level 1, for old logs. |
 //!
 //! # Invariants
 //!
+//! - An undo changes only keys that the selected actions have changed, and discards no other action.
+//! - It frees no lock and gives none back, unless the user names its key.
 //! - An undo replaces only what the history can keep. So it can be undone, and never removes the only copy of an
 //!   element.
 //! - An undo removes the new name of a moved key only if the old name gets the key back.
@@ -74,7 +76,7 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
     }
     let space = log.space;
     let Some(plan) = plan_if_small(store, &revert)? else {
-        let (target, task) = (request.target.clone(), Task::Plan(revert));
+        let (target, task) = (request.target.keys.clone(), Task::Plan(revert));
         return Ok(large_change::start(store, (name, &space), target, task)?);
     };
     store.atomically(|store| {
@@ -160,7 +162,7 @@ pub fn preview_undo(
     now_ms: u64,
     shortage: Shortage,
 ) -> Result<Plan, StoreError> {
-    require_unlocked(view, &revert.namespace, KeyRange::from(&revert.target))?;
+    require_unlocked(view, &revert.namespace, KeyRange::from(&revert.target.keys))?;
     let mut plan = plan_revert(view, revert, user, now_ms, PIECE_KEYS)?;
     let log = Log::of_view(view, &revert.namespace)?;
     plan.preview.is_at_risk = limits::is_at_risk(&log, plan.first, shortage)?;

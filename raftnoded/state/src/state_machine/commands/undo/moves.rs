@@ -255,7 +255,8 @@ impl MovePlanner<'_> {
     /// Returns whether the undo would overwrite this entry at the old name of a key, even if the key had not moved.
     fn discards(&self, trail: &Trail, entry: &Found) -> bool {
         let may_remove = entry.is_restorable() || (parts::was_restored(entry) && !self.is_rollback);
-        trail.starts_inside && !self.keeps_newer && entry.head.life.lease().is_none() && may_remove
+        let is_lock = entry.head.life.lease().is_some() || entry.head.is_timed_lock();
+        trail.starts_inside && !self.keeps_newer && !is_lock && may_remove
     }
 
     /// Returns whether a key is as its last move has left it. `first` is the change of its first move.

@@ -3,46 +3,49 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::types::Put;
+use common::types::{CollectionKind, Put, is_draft};
 use raftnoded_base::engine::{EngineError, Reader};
 
 use super::scope::Scope;
 use crate::state_machine::commands::collections::merge;
-use crate::state_machine::context::lookup;
+use crate::state_machine::context::{Context, lookup};
 use crate::state_machine::derived::history::kept::{self, Kept};
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, STOP};
+use crate::state_machine::derived::history::rebuilt;
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, Life};
 use crate::state_machine::layout::user::KeyRights;
-use crate::state_machine::range::KeyRange;
+
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content, Fate};
 
-/// Returns whether a revision has changed a collection in a way that no undo can revert. Its elements may then have moved
-/// to another key, which has the only copy.
+/// Returns whether a revision of the scope has changed a collection in a way that no undo can revert. Its elements may
+/// then have moved to another key, which has the only copy.
 pub(super) fn may_have_moved_elements(
     log: &Log<'_>,
-    scope: Scope,
-    range: KeyRange<'_>,
+    scope: &Scope<'_>,
 ) -> Result<bool, EngineError> {
-    let (revision, reader) = (scope.named(), log.reader);
+    let (selected, reader) = (&scope.selected, log.reader);
     let (mut replaced, mut has_source) = (Replaced::new(log.space.id), false);
-    log.after(revision - 1, |change| {
-        let head = change.head;
-        if head.revision > revision {
+    log.after(selected.before(), |change| {
+        let (head, revision) = (change.head, change.head.revision);
+        if revision > selected.last() {
             return STOP;
         }
-        // The undo takes this key back to before its first change, so only that one counts.
-        let is_covered = matches!(scope, Scope::Revision(_))
-            && head.old_revision == revision
-            && range.contains(change.key);
-        let Some(old) = change.old.filter(|_| !is_covered && !head.is_expiry()) else {
+
+        // The undo takes a key back to before its first change, so only that one counts. A draft has only copies.
+        let is_covered = scope.covers(head.old_revision) && selected.has_key(change.key);
+        let is_copy = !selected.has_drafts && is_draft(change.key);
+        let is_source =
+            selected.has_revision(revision) && !is_covered && !is_copy && !head.is_expiry();
+        let Some(old) = change.old.filter(|_| is_source) else {
             return CONTINUE;
         };
+
         let old = replaced.read(reader, old)?;
         let place = Key::Entry(log.space.id, change.key);
         if record::is_brief(old) || entry::parts_id(place, old)?.is_some() {
@@ -110,6 +113,7 @@ pub(super) fn was_restored(current: &Found) -> bool {
 /// Returns the kept collection and the current one, if that is newer and the two can be merged. Within one revision,
 /// only the plan knows whether it `is_newer`.
 pub(super) fn mergeable(
+    state: &Context<'_>,
     reader: &dyn Reader,
     kept: &Kept,
     current: &Found,
@@ -118,7 +122,29 @@ pub(super) fn mergeable(
     let old = kept.read(reader)?.collection().copied();
     let both = old.zip(current.collection().copied());
     let is_newer = is_newer || current.head.revision > kept.revision;
-    Ok(both.filter(|(old, newer)| is_newer && merge::is_possible(old, newer)))
+    Ok(both.filter(|(old, newer)| is_newer && merge::is_possible(state, old, newer)))
+}
+
+/// Returns whether kept parts can come back beside later changes, without an element that a client has removed since.
+/// The key `is_missing` if no newer collection takes them.
+pub(super) fn respects_removals(
+    log: &Log<'_>,
+    kept: &Kept,
+    is_missing: bool,
+) -> Result<bool, EngineError> {
+    let Some(&old) = kept.read(log.reader)?.collection() else {
+        return Ok(true);
+    };
+    if !old.has_names() {
+        // A reverted merge has the newer items, too. Only a list knows which those are.
+        return Ok(!(kept.is_unmerged && old.kind == CollectionKind::Stream));
+    }
+
+    let has_rest = (kept.removed.len() as u64) < old.length;
+    Ok(
+        rebuilt::knows_removals(log.reader, log.history.kept.index, kept)?
+            && (has_rest || !is_missing),
+    )
 }
 
 /// Gives kept parts back to a key, with a life. The plan has decided that a newer collection there is merged.
@@ -148,13 +174,21 @@ pub(super) fn restore(
         changed = Some(merge::unmerge(store, (name, key), *list, added)?);
     }
 
+    // Neither do the members that clients have removed since the delete.
+    if let Some(set) = old
+        .collection()
+        .filter(|_| is_newer && !kept.removed.is_empty())
+    {
+        changed = Some(merge::remove(store, (name, key), *set, &kept.removed)?);
+    }
+
     if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
-        && let Some((whole, newer)) = mergeable(&store.batch, kept, &current, is_newer)?
+        && let Some((whole, newer)) = mergeable(store, &store.batch, kept, &current, is_newer)?
     {
         let old = changed.unwrap_or(whole);
         (life, former) = (
             current.head.life,
-            Fate::Merged(merge::place_of(&old, &newer)),
+            Fate::Merged(merge::place_of(store, &old, &newer)),
         );
         changed = Some(merge::merge(store, (name, key), old, newer)?);
     }

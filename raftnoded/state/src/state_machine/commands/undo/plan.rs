@@ -14,7 +14,7 @@
 //! the key is *newer*: it has changed again, and the user wants to keep that. Each effect is counted in the [`Tally`],
 //! and each change to revert is added to the [`Pieces`]. Nothing is written here.
 //!
-//! The [`Scope`] is one change, one revision, or all changes after a moment. Each change in it has a [`Role`]: it is the
+//! The [`Scope`] is one action, several, or all changes after a moment. Each change in it has a [`Role`]: it is the
 //! `First` of its key, a `Later` one, or that of an `OtherKey` that the user has not named. A first change is `Outdated`
 //! if its key has changed again after the scope.
 //!
@@ -41,7 +41,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::{
     protocol::{Newer, Revert},
-    types::{UndoEffect, UndoNote, WatchTarget},
+    types::{UndoEffect, UndoNote},
 };
 use raftnoded_base::engine::EngineError;
 use raftnoded_base::limits::HELD_BYTES;
@@ -51,7 +51,7 @@ use super::{
     moves::{MovePlanner, Moves},
     parts::{self, Removers},
     restore::Pieces,
-    scope::{self, KeyHash, Role, Scope},
+    scope::{self, KeyHash, Kind, Role, Scope},
     tally::{Plan, Tally},
     trails,
 };
@@ -61,6 +61,7 @@ use crate::state_machine::derived::class::is_contender;
 use crate::state_machine::derived::history::{
     kept::Kept,
     log::{Change, Log, Replaced},
+    moves::Private,
     recorder,
 };
 use crate::state_machine::layout::collection::Record;
@@ -70,7 +71,7 @@ use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::large_change::Reversal;
 use crate::state_machine::layout::record::{self, EntryHead, Life};
 use crate::state_machine::layout::user::KeyRights;
-use crate::state_machine::range::KeyRange;
+
 use crate::state_machine::refusal::StoreError;
 
 /// Plans an undo with the rights of `user`, in pieces of up to `piece_keys` keys.
@@ -83,23 +84,31 @@ pub(super) fn plan(
     user: u64,
     piece_keys: u32,
 ) -> Result<Plan, StoreError> {
-    let scope = Scope::of(log, revert, state.date)?;
-    let (range, newer) = (KeyRange::from(&revert.target), revert.changes.newer());
+    let scope = &Scope::of(state, log, revert)?;
+    let (newer, selected) = (revert.changes.newer(), &scope.selected);
     let rights = &KeyRights::new(log.reader, user);
 
     // An undo that only brings back what is missing removes no name, so it cannot lose a moved key.
-    let only_adds = matches!(scope, Scope::After(_)) && newer.is_some();
+    let is_rollback = scope.kind == Kind::Rollback;
+    let only_adds = is_rollback && newer.is_some();
     let trails = match state.has(Feature::Moves) && !only_adds {
-        true => trails::find(log, scope, range)?,
+        true => trails::find(log, scope)?,
         false => Vec::new(),
     };
 
-    // The commands of several clients may share a revision, so one revision may pop from a queue and then delete it.
-    // The first change of that queue has nothing to restore. Find such deletes, so that a merge reverts them instead.
-    let names_key = matches!(revert.target, WatchTarget::Key(_));
+    // One revision may pop from a queue and then delete it. The first change of that queue has nothing to restore. Find
+    // such deletes, so that a merge reverts them instead.
+    let names_key = selected.range.as_key().is_some();
     let last_states = match newer == Some(Newer::Merge) && (names_key || only_adds) {
-        true => LastStates::find(log, scope, range)?,
+        true => LastStates::find(log, scope)?,
         false => LastStates::default(),
+    };
+
+    let private = &match state.has(Feature::PrivateMoves) {
+        true => Private::find(log, user, selected.before() + 1, &|key| {
+            selected.has_key(key)
+        })?,
+        false => Private::default(),
     };
 
     // Plan until no moved key is stranded, which means left under neither name. The next plan leaves such keys alone.
@@ -115,7 +124,7 @@ pub(super) fn plan(
             rights,
             stranded: &stranded,
             keeps_newer: newer.is_some(),
-            is_rollback: matches!(scope, Scope::After(_)),
+            is_rollback,
         };
         let moves = move_planner.plan(&trails, piece_keys, &mut tally)?;
 
@@ -124,8 +133,8 @@ pub(super) fn plan(
             state,
             log,
             rights,
+            private,
             scope,
-            range,
             newer,
             names_key,
             may_have_moved_elements: None,
@@ -138,7 +147,7 @@ pub(super) fn plan(
             tally,
         };
         let mut replaced = Replaced::new(log.space.id);
-        scope.visit(log, range, newer.is_some(), |change, role| {
+        scope.visit(log, newer.is_some(), |change, role| {
             planner.pieces.pass(change);
             planner.visit(change, role, &mut replaced)
         })?;
@@ -172,9 +181,8 @@ struct Planner<'a> {
     state: &'a Context<'a>,
     log: &'a Log<'a>,
     rights: &'a KeyRights<'a>,
-    scope: Scope,
-    /// The keys that the user wants to revert.
-    range: KeyRange<'a>,
+    private: &'a Private,
+    scope: &'a Scope<'a>,
     /// What to do with keys that have changed again after the scope. Without a rule, such a key is a conflict.
     newer: Option<Newer>,
     /// Whether the undo is for one key, and not for a prefix.
@@ -238,9 +246,9 @@ impl Before<'_> {
 }
 
 impl Planner<'_> {
-    /// Returns whether the undo reverts all changes after a moment, rather than one revision or one change.
+    /// Returns whether the undo reverts all changes after a moment, rather than some actions.
     fn is_to_moment(&self) -> bool {
-        matches!(self.scope, Scope::After(_))
+        self.scope.kind == Kind::Rollback
     }
 
     /// Returns whether the undo only brings back what is missing since a moment.
@@ -355,6 +363,7 @@ impl Planner<'_> {
             true => self.effect_on_newer(key, before, current)?,
             false => self.effect(key, before, current)?,
         };
+        let effect = self.unless_withheld(key, before, current, effect)?;
         let effect = moves.map_or(effect, |(moves, name)| {
             self.with_moves(moves, name, before, effect)
         });
@@ -376,35 +385,61 @@ impl Planner<'_> {
         };
         if effect.is_skip() {
             self.tally.plan.needs.is_partial |= is_newer && change.old.is_some();
-            self.note_fall(key, before, current.filter(|_| is_newer));
+            self.note_fall(
+                key,
+                before,
+                current.filter(|_| is_newer && effect != UndoEffect::SkipMoved),
+            );
             return Ok(());
         }
         self.note_removal_of_restored(key, before, current, effect);
 
-        // The kept parts may be the result of a merge that was reverted. They then have both the old elements and the
-        // newer ones, which workers may have taken since then. Only a list records which elements were the newer ones.
-        // Any other collection brings them back, so warn of that.
+        // The kept parts may have elements that must not come back: the newer ones of a merge that was reverted, which
+        // workers may have taken since, and the members that clients have removed.
         let may_be_in_use = is_newer || self.only_adds();
-        let unmerged = kept
-            .as_ref()
-            .filter(|kept| kept.is_unmerged && may_be_in_use);
-        if unmerged.is_some_and(|kept| kept.added.is_none()) {
-            let key = Bytes::copy_from_slice(key);
-            self.tally.note(UndoNote::Repeats { key });
-        }
+        let is_beside = self.newer.is_some() && effect != UndoEffect::Revert;
+        let leaves_out = kept.as_ref().is_some_and(|kept| {
+            (kept.is_unmerged && may_be_in_use) || (is_beside && !kept.removed.is_empty())
+        });
 
         // Tell the piece how to revert the change. The first arm that matches decides.
         let reversal = match new_life {
             // The moved key may fail to leave this name, so the piece must write only if the name is free.
             _ if is_vacated => Reversal::Refill(new_life),
             // The piece must treat the key as newer, even if no later revision has changed it.
-            _ if was_refilled || unmerged.is_some() => Reversal::Merge,
+            _ if was_refilled || leaves_out => Reversal::Merge,
             Some(life) => Reversal::Revive(life),
             None => Reversal::Restore,
         };
         let bytes = self.add_sizes(key, before, found.as_ref(), effect);
         self.pieces.add(change.place, reversal, bytes);
         Ok(())
+    }
+
+    /// Returns a skip instead of an effect that would give the key what it must not get.
+    fn unless_withheld(
+        &self,
+        key: &[u8],
+        before: Before<'_>,
+        current: Option<&Found>,
+        effect: Option<UndoEffect>,
+    ) -> Result<Option<UndoEffect>, EngineError> {
+        let adds_parts = matches!(effect, Some(UndoEffect::Merge | UndoEffect::Recreate))
+            && self.newer.is_some()
+            && self.state.has(Feature::ExactMerges);
+
+        Ok(match before {
+            // Even the absence of an effect would tell the user that a guess of the value is right.
+            Before::Entry(head, _) if self.private.hides(key, head.revision) => {
+                Some(UndoEffect::SkipMoved)
+            }
+            Before::Parts(_, kept)
+                if adds_parts && !parts::respects_removals(self.log, kept, current.is_none())? =>
+            {
+                Some(UndoEffect::SkipNewer)
+            }
+            Before::Missing | Before::Expired | Before::Entry(..) | Before::Parts(..) => effect,
+        })
     }
 
     /// Reads the entry that a change replaced, and gives it the `wanted_life`, if there is one. Also returns that life
@@ -487,7 +522,7 @@ impl Planner<'_> {
     /// Returns whether a producer has created a queue again in the revision that deleted it, and the key counts
     /// as newer.
     ///
-    /// The commands of several clients may share a revision, so the new jobs may have nothing to do with the delete.
+    /// Before feature level 6, several clients could share a revision. A script may also add a job after its delete.
     /// They count as newer only for an undo that keeps newer keys, and that names this one key or only adds.
     fn was_refilled(&self, kept: &Kept, current: &Found) -> bool {
         let keeps_newer_jobs = (self.names_key || self.only_adds())
@@ -653,10 +688,13 @@ impl Planner<'_> {
         Ok(end.is_some_and(|end| end <= self.state.clock))
     }
 
-    /// Returns whether the undo may remove the collection or Bloom filter that a key has now. It does so only to bring
-    /// back what that has replaced, or to revert an undo.
+    /// Returns whether the undo may remove the collection or Bloom filter that a key has now. It does so to bring back
+    /// what that has replaced, to revert an undo, and to revert the action that has created it.
+    ///
+    /// The latest action on a busy queue is often the push of a new job. Nobody means that, so it is an exception.
     fn may_remove(&mut self, current: &Found, effect: UndoEffect) -> Result<bool, EngineError> {
-        let is_wanted = effect == UndoEffect::Revert || parts::was_restored(current);
+        let is_named = self.scope.kind != Kind::Latest && self.state.has(Feature::WholeActions);
+        let is_wanted = effect == UndoEffect::Revert || parts::was_restored(current) || is_named;
         if !is_wanted || self.is_to_moment() || !self.state.has(Feature::KeptParts) {
             return Ok(false);
         }
@@ -664,7 +702,7 @@ impl Planner<'_> {
         // Keep the collection if the revision may have moved elements, because it could have their only copy.
         let may_have_moved = match self.may_have_moved_elements {
             Some(known) => known,
-            None => parts::may_have_moved_elements(self.log, self.scope, self.range)?,
+            None => parts::may_have_moved_elements(self.log, self.scope)?,
         };
         self.may_have_moved_elements = Some(may_have_moved);
         Ok(!may_have_moved)
@@ -699,6 +737,7 @@ impl Planner<'_> {
                 if self.newer == Some(Newer::Merge)
                     && current.head.life.lease().is_none()
                     && parts::mergeable(
+                        self.state,
                         self.log.reader,
                         kept,
                         current,
@@ -749,6 +788,11 @@ impl Planner<'_> {
             Life::Forever | Life::Until(_) | Life::Date(_) => false,
         };
 
+        // Neither does an undo touch a lock without a lease, unless the user names its key.
+        let is_timed_lock = |head: EntryHead| head.is_timed_lock() && !self.names_key;
+        let was_timed_lock = matches!(before, Before::Entry(head, _) if is_timed_lock(head));
+        let has_timed_lock = current.is_some_and(|current| is_timed_lock(current.head));
+
         // Decide whether the former state can come back. The first arm that matches decides, so a new reason to skip
         // belongs before the last two.
         let effect = match (before, current) {
@@ -770,7 +814,7 @@ impl Planner<'_> {
                 }
                 UndoEffect::SkipNotKept
             }
-            _ if before.life().is_some_and(is_lock) => UndoEffect::SkipLock,
+            _ if was_timed_lock || before.life().is_some_and(is_lock) => UndoEffect::SkipLock,
             (_, Some(_)) => UndoEffect::Revert,
             (_, None) => UndoEffect::Recreate,
         };
@@ -782,7 +826,7 @@ impl Planner<'_> {
                 self.tally.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
             }
-            Some(current) if is_lock(current.head.life) => UndoEffect::SkipLock,
+            Some(current) if has_timed_lock || is_lock(current.head.life) => UndoEffect::SkipLock,
             _ => effect,
         }))
     }

@@ -1,10 +1,10 @@
 //! Finds the changes that an undo reverts, and the later ones that forbid it.
 //!
 //! An undo restores the entry that the *first* of its changes to a key replaced. It may have millions of keys, so it
-//! keeps no table of them all. A change is the first if it replaced an entry from before the scope. Only a key that
-//! was created since needs a mark.
+//! keeps no table of them all. A change is the first if it replaced an entry from outside of the scope. Only a key
+//! that was created since, or that others have changed, needs a mark.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
@@ -14,11 +14,12 @@ use common::{
 use raftnoded_base::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
+use crate::state_machine::context::Context;
 use crate::state_machine::derived::history::log::{
     CONTINUE, Change, ChangePosition, Log, STOP, Visited,
 };
-use crate::state_machine::range::KeyRange;
-use crate::state_machine::reads::past::moment::revision_at;
+use crate::state_machine::layout::feature::Feature;
+use crate::state_machine::reads::past::{moment::revision_at, selection::Selected};
 use crate::state_machine::refusal::StoreError;
 
 /// Stands for a key in a table, whatever its length.
@@ -29,12 +30,27 @@ pub(super) fn hash(key: &[u8]) -> KeyHash {
 }
 
 /// The changes that an undo reverts.
-#[derive(Clone, Copy)]
-pub(super) enum Scope {
-    /// One change of a revision. The commands of a Redis pipeline share their revision.
-    Change(u64, ChangePosition),
-    Revision(u64),
-    After(u64),
+pub(super) struct Scope<'a> {
+    /// Its revisions tell all, because those of other users are left out.
+    pub selected: Selected<'a>,
+    pub kind: Kind,
+    /// The revision that a reply names.
+    pub named: u64,
+}
+
+/// The ways to choose the changes of an undo.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The last change of one key. Only undos without [`Feature::WholeActions`] revert a part of a revision.
+    Change(ChangePosition),
+    /// The last action on one key. The user may not know what that was.
+    Latest,
+    /// One action.
+    Action,
+    /// Several actions. Those of others may lie between them.
+    Actions,
+    /// All changes after a moment.
+    Rollback,
 }
 
 /// The relation of a change in the scope to the undo.
@@ -45,163 +61,201 @@ pub(super) enum Role {
     Outdated,
     /// Its key has an earlier change in the scope.
     Later,
-    /// The undo does not name its key.
+    /// The undo does not name its key, or its revision.
     OtherKey,
 }
 
-impl Scope {
-    pub(super) fn of(log: &Log<'_>, revert: &Revert, now_ms: u64) -> Result<Self, StoreError> {
-        let range = KeyRange::from(&revert.target);
+impl<'a> Scope<'a> {
+    pub(super) fn of(
+        state: &Context<'_>,
+        log: &Log<'_>,
+        revert: &'a Revert,
+    ) -> Result<Self, StoreError> {
+        let has_actions = state.has(Feature::WholeActions);
+        let mut selected = Selected::new(log, &revert.target)?;
+        selected.has_drafts |= !has_actions;
         if let Some(previewed) = revert.unchanged_since {
-            require_unchanged(log, range, previewed)?;
+            require_unchanged(log, &selected, previewed)?;
         }
-        match revert.changes {
+
+        let (kind, named, revisions) = match revert.changes {
+            Reverted::Revision(revision) | Reverted::RevisionBeside(revision, _) => {
+                log.check_changes(revision)?;
+                (Kind::Action, revision, revision..=revision)
+            }
             Reverted::After(moment) | Reverted::AfterBeside(moment, _) => {
-                Ok(Self::After(revision_at(log, moment, now_ms)?))
+                let revision = revision_at(log, moment, state.date)?;
+                let kind = match revert.target.has_all_changes() {
+                    true => Kind::Rollback,
+                    false => Kind::Actions,
+                };
+                (kind, revision, revision + 1..=u64::MAX)
             }
-            Reverted::Revision(revision) | Reverted::RevisionBeside(revision, _) => log
-                .check_changes(revision)
-                .map(|()| Self::Revision(revision)),
-            Reverted::Latest => Self::latest(log, range)?.ok_or_else(|| not_found(log, None)),
-        }
-    }
-
-    fn latest(log: &Log<'_>, range: KeyRange<'_>) -> Result<Option<Self>, EngineError> {
-        let mut latest = None;
-        log.visit(u64::MAX, true, |change| {
-            if change.head.is_expiry() || !range.contains(change.key) {
-                return CONTINUE;
+            Reverted::Latest if !revert.target.revisions.is_empty() => {
+                (Kind::Actions, 0, 0..=u64::MAX)
             }
-            latest = Some(match range.as_key() {
-                Some(_) => Self::Change(change.head.revision, change.place),
-                None => Self::Revision(change.head.revision),
-            });
-            STOP
-        })?;
-        Ok(latest)
-    }
-
-    /// Returns the revision that a reply names.
-    pub(super) fn named(self) -> u64 {
-        match self {
-            Self::Change(revision, _) | Self::Revision(revision) | Self::After(revision) => {
-                revision
+            Reverted::Latest => {
+                let (revision, place) =
+                    latest(log, &selected)?.ok_or_else(|| not_found(log, None))?;
+                let kind = match selected.range.as_key() {
+                    None => Kind::Action,
+                    Some(_) if has_actions => Kind::Latest,
+                    Some(_) => Kind::Change(place),
+                };
+                (kind, revision, revision..=revision)
             }
-        }
+        };
+
+        // A reply names the first of some listed revisions.
+        let listed = revert
+            .target
+            .revisions
+            .first()
+            .filter(|_| kind == Kind::Actions);
+        Ok(Self {
+            selected: selected.within(revisions).with_only_own_revisions(log)?,
+            kind,
+            named: listed.map_or(named, |first| *first.start()),
+        })
     }
 
-    /// Returns the revision before the scope, unless that is only one change of a revision.
-    pub(super) fn before(self) -> Option<u64> {
-        match self {
-            Self::Change(..) => None,
-            Self::Revision(revision) => Some(revision - 1),
-            Self::After(revision) => Some(revision),
-        }
-    }
-
-    /// Passes the changes of all keys from the start of the scope on, and whether each is in the scope.
+    /// Passes the changes of all keys from the start of the scope on, and whether the scope has the revision of each.
     pub(super) fn scan(
-        self,
+        &self,
         log: &Log<'_>,
         mut visit: impl FnMut(&Change<'_>, bool) -> Visited,
     ) -> Result<(), EngineError> {
-        match self {
+        match self.kind {
             // The key has no later change.
-            Self::Change(_, place) => {
+            Kind::Change(place) => {
                 log.visit(place.0, false, |change| match change.place == place {
                     true => visit(change, true).and(STOP),
                     false => CONTINUE,
                 })
             }
-            Self::Revision(revision) => log.after(revision - 1, |change| {
-                visit(change, change.head.revision == revision)
-            }),
-            Self::After(revision) => log.after(revision, |change| visit(change, true)),
+            Kind::Latest | Kind::Action | Kind::Actions | Kind::Rollback => log
+                .after(self.selected.before(), |change| {
+                    visit(change, self.selected.has_revision(change.head.revision))
+                }),
         }
     }
 
-    /// Visits the changes in the scope, oldest first.
+    /// Returns whether the undo also reverts the change that wrote an entry in this revision.
+    pub(super) fn covers(&self, revision: u64) -> bool {
+        !matches!(self.kind, Kind::Change(_)) && self.selected.has_revision(revision)
+    }
+
+    /// Visits the changes from the first to the last revision of the scope, oldest first.
     ///
     /// # Errors
-    /// [`Error::UndoConflict`] if a key has changed again after the scope, unless `keeps_newer` is set.
+    /// [`Error::UndoConflict`] if another change has followed one in the scope, unless `keeps_newer` is set.
     pub(super) fn visit(
-        self,
+        &self,
         log: &Log<'_>,
-        range: KeyRange<'_>,
         keeps_newer: bool,
         mut visit: impl FnMut(&Change<'_>, Role) -> Result<(), EngineError>,
     ) -> Result<(), StoreError> {
-        // The scope has the revisions after `before`, up to and including `last`.
-        let (before, last) = match self {
-            Self::After(revision) => (revision, u64::MAX),
-            Self::Revision(revision) => (revision - 1, revision),
-            Self::Change(..) => {
-                return Ok(self.scan(log, |change, _| visit(change, Role::First).and(CONTINUE))?);
-            }
-        };
+        if let Kind::Change(_) = self.kind {
+            return Ok(self.scan(log, |change, _| visit(change, Role::First).and(CONTINUE))?);
+        }
+        let selected = &self.selected;
 
-        // The first pass finds the keys that were created after `before`, and the `newer` ones that have changed after
-        // the scope. `created` says for each key whether the second pass has visited it.
-        let mut created = BTreeMap::new();
-        let mut newer = BTreeSet::new();
-        log.after(before, |change| {
-            if change.old.is_none() && range.contains(change.key) {
-                created.insert(hash(change.key), false);
-            }
-            let is_later = change.head.revision > last && !change.head.is_expiry();
-            if keeps_newer && is_later && range.contains(change.key) {
-                newer.insert(hash(change.key));
+        // The first pass marks the keys that were created since the start of the scope. It also marks those that
+        // others have changed, if that is no conflict.
+        let mut marks = BTreeMap::<KeyHash, Mark>::new();
+        self.scan(log, |change, is_in_scope| {
+            let is_newer = keeps_newer && !is_in_scope && !change.head.is_expiry();
+            if (is_newer || change.old.is_none()) && selected.has_key(change.key) {
+                let mark = marks.entry(hash(change.key)).or_default();
+                mark.newer = if is_newer {
+                    change.head.revision
+                } else {
+                    mark.newer
+                };
             }
             CONTINUE
         })?;
 
-        // The second pass visits the changes in the scope, and then looks for a conflict.
+        // The second pass visits the changes in the scope, and looks for a conflict.
         let mut conflict = None;
-        log.after(before, |change| {
-            let (head, is_named) = (change.head, range.contains(change.key));
-            let mark = match is_named && !created.is_empty() {
-                true => created.get_mut(&hash(change.key)),
-                false => None,
-            };
-
-            // A change after the scope is a conflict if its key has changed in the scope. For a created key, the mark
-            // says so. For any other, the change has replaced an entry that the scope wrote.
-            if head.revision > last {
-                if keeps_newer {
-                    return STOP;
-                }
-                if is_named && !head.is_expiry() && mark.map_or(head.old_revision == last, |it| *it)
-                {
-                    conflict = Some((Bytes::copy_from_slice(change.key), head.revision));
-                    return STOP;
-                }
-                return CONTINUE;
+        self.scan(log, |change, is_in_scope| {
+            let (head, is_named) = (change.head, selected.has_key(change.key));
+            let is_past = head.revision > selected.last();
+            if is_past && keeps_newer {
+                return STOP;
             }
 
-            // The matched value says whether the key has an earlier change in the scope. A created key gets its mark
-            // here.
-            let role = match mark
-                .map_or(head.old_revision > before, |it| std::mem::replace(it, true))
-            {
-                _ if !is_named => Role::OtherKey,
-                true => Role::Later,
-                false if !newer.is_empty() && newer.contains(&hash(change.key)) => Role::Outdated,
-                false => Role::First,
+            // Find out whether the key has an earlier change in the scope. Without a mark, the scope has then written
+            // the entry that this change has replaced.
+            let mark = match is_named && !marks.is_empty() {
+                true => marks.get_mut(&hash(change.key)),
+                false => None,
+            };
+            let follows_own = mark
+                .as_ref()
+                .map_or(self.covers(head.old_revision), |mark| mark.is_visited);
+
+            if !is_in_scope && is_named && follows_own && !keeps_newer && !head.is_expiry() {
+                conflict = Some((Bytes::copy_from_slice(change.key), head));
+                return STOP;
+            }
+
+            let role = match mark {
+                _ if is_past => return CONTINUE,
+                _ if !is_named || !is_in_scope => Role::OtherKey,
+                _ if follows_own => Role::Later,
+                None => Role::First,
+                Some(mark) => {
+                    mark.is_visited = true;
+                    if mark.newer > head.revision {
+                        Role::Outdated
+                    } else {
+                        Role::First
+                    }
+                }
             };
             visit(change, role).and(CONTINUE)
         })?;
 
         conflict.map_or(Ok(()), |(key, later)| {
-            let namespace = log.name.to_owned();
             Err(Error::UndoConflict {
-                namespace,
+                namespace: log.name.to_owned(),
                 key,
-                undone: last,
-                later,
+                undone: if self.covers(later.old_revision) {
+                    later.old_revision
+                } else {
+                    selected.before() + 1
+                },
+                later: later.revision,
             }
             .into())
         })
     }
+}
+
+/// What the scan of a scope knows of a key.
+#[derive(Default)]
+struct Mark {
+    /// Whether it has passed a change of the key in the scope.
+    is_visited: bool,
+    /// The last revision outside of the scope that has changed the key, or 0.
+    newer: u64,
+}
+
+/// Returns the revision and the position of the latest selected change. An expiry is nobody's action.
+fn latest(
+    log: &Log<'_>,
+    selected: &Selected<'_>,
+) -> Result<Option<(u64, ChangePosition)>, EngineError> {
+    let mut latest = None;
+    log.visit(u64::MAX, true, |change| {
+        if change.head.is_expiry() || !selected.has(change) {
+            return CONTINUE;
+        }
+        latest = Some((change.head.revision, change.place));
+        STOP
+    })?;
+    Ok(latest)
 }
 
 pub(super) fn not_found(log: &Log<'_>, revision: Option<u64>) -> StoreError {
@@ -213,11 +267,11 @@ pub(super) fn not_found(log: &Log<'_>, revision: Option<u64>) -> StoreError {
     .into()
 }
 
-fn require_unchanged(log: &Log<'_>, range: KeyRange<'_>, since: u64) -> Result<(), StoreError> {
+fn require_unchanged(log: &Log<'_>, selected: &Selected<'_>, since: u64) -> Result<(), StoreError> {
     log.check_state(since)?;
     let mut outdated = None;
     log.after(since, |change| {
-        if change.head.is_expiry() || !range.contains(change.key) {
+        if change.head.is_expiry() || !selected.has(change) {
             return CONTINUE;
         }
         outdated = Some(Error::PreviewOutdated {

@@ -13,7 +13,7 @@ use common::{
 };
 use raftnoded_base::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
 
-use super::scope::{self, Scope};
+use super::scope::{self, Kind, Scope};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::history::log::{Head, Log};
@@ -174,12 +174,12 @@ impl Tally {
         &self,
         state: &Context<'_>,
         log: &Log<'_>,
-        scope: Scope,
+        scope: &Scope<'_>,
     ) -> Result<(), StoreError> {
         let (Log { name, space, .. }, needs) = (log, self.plan.needs);
-        if !matches!(scope, Scope::After(_)) {
+        if !matches!(scope.kind, Kind::Actions | Kind::Rollback) {
             if self.first.is_none() {
-                return Err(scope::not_found(log, Some(scope.named())));
+                return Err(scope::not_found(log, Some(scope.named)));
             }
             // Half of a rename or a move would be worse than none of it.
             if let Some((key, revision)) = self.lost.clone()
@@ -220,7 +220,7 @@ impl Tally {
     pub(super) fn finish(
         self,
         log: &Log<'_>,
-        scope: Scope,
+        scope: &Scope<'_>,
         pieces: Vec<Piece>,
     ) -> Result<Plan, StoreError> {
         let mut plan = self.plan;
@@ -251,7 +251,7 @@ impl Tally {
         plan.needs.deleted += emptied;
 
         let reply = &mut plan.preview.effects;
-        (reply.undone, reply.revision) = (scope.named(), log.newest);
+        (reply.undone, reply.revision) = (scope.named, log.newest);
         (reply.restored, reply.deleted) =
             (plan.needs.keys - plan.needs.deleted, plan.needs.deleted);
         if let Some(first) = self.first {

@@ -14,7 +14,6 @@ use crate::state_machine::derived::history::log::{
     CONTINUE, Change, ChangePosition, Link, Log, Replaced, Stamp,
 };
 use crate::state_machine::layout::{keys::Key, record};
-use crate::state_machine::range::KeyRange;
 
 /// The moves of one key.
 pub(super) struct Trail {
@@ -60,15 +59,10 @@ pub(super) fn names(namespace: &str, change: &Change<'_>) -> Option<(KeyName, Ke
 }
 
 /// Returns the trails that start or end at a key of the undo, ordered by their first move.
-pub(super) fn find(
-    log: &Log<'_>,
-    scope: Scope,
-    range: KeyRange<'_>,
-) -> Result<Vec<Trail>, EngineError> {
+pub(super) fn find(log: &Log<'_>, scope: &Scope<'_>) -> Result<Vec<Trail>, EngineError> {
     let mut tracer = Tracer {
         log,
         scope,
-        range,
         replaced: Replaced::new(log.space.id),
         trails: BTreeMap::new(),
     };
@@ -103,8 +97,7 @@ fn hash_of(link: Link<'_>) -> KeyHash {
 
 struct Tracer<'a> {
     log: &'a Log<'a>,
-    scope: Scope,
-    range: KeyRange<'a>,
+    scope: &'a Scope<'a>,
     replaced: Replaced,
     /// By the current name of their key.
     trails: BTreeMap<KeyHash, Trail>,
@@ -113,7 +106,10 @@ struct Tracer<'a> {
 impl Tracer<'_> {
     /// Ends the trail of a key that has changed again. The undo never overwrites such a key.
     fn after_scope(&mut self, change: &Change<'_>) {
-        if self.trails.is_empty() || change.head.is_expiry() || !self.range.contains(change.key) {
+        if self.trails.is_empty()
+            || change.head.is_expiry()
+            || !self.scope.selected.has_key(change.key)
+        {
             return;
         }
         let name = scope::hash(change.key);
@@ -154,7 +150,7 @@ impl Tracer<'_> {
         } else {
             (own, other)
         };
-        let is_inside = self.range.contains(change.key);
+        let is_inside = self.scope.selected.has_key(change.key);
 
         // A move within the namespace has two changes, and the first has extended the trail.
         if let Some(trail) = self.trails.get_mut(&destination)
@@ -183,7 +179,7 @@ impl Tracer<'_> {
             });
         }
 
-        let is_other_inside = link.namespace.is_empty() && self.range.contains(link.key);
+        let is_other_inside = link.namespace.is_empty() && self.scope.selected.has_key(link.key);
         let mut trail = match earlier {
             Some(trail) => trail,
             None if is_inside || is_other_inside => {
@@ -226,15 +222,14 @@ impl Tracer<'_> {
         };
 
         // The undo may also revert what happened to the key before it moved.
-        if let Some(before) = self.scope.before()
-            && let Some(old) = change.old
+        if let Some(old) = change.old
             && starts_inside
-            && change.head.old_revision > before
+            && self.scope.covers(change.head.old_revision)
         {
             let stored = self.replaced.read(self.log.reader, old)?;
             let (head, _) =
                 record::decode_entry(Key::Entry(self.log.space.id, change.key), stored)?;
-            (trail.is_intact, trail.is_new) = (false, head.create_revision > before);
+            (trail.is_intact, trail.is_new) = (false, self.scope.covers(head.create_revision));
         }
         Ok(trail)
     }

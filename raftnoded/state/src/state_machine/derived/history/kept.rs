@@ -4,7 +4,7 @@
 //! consists of parts, too, so clearing a history takes constant time.
 //!
 //! ```text
-//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, flags, the hash of their key, `Added`, their last entry
+//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, flags, the optional fields, their last entry
 //! ```
 //!
 //! Kept parts have the size limit of their history once more. So they never push other changes out, however large they
@@ -33,7 +33,7 @@ use super::{
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
-use crate::state_machine::layout::collection::Added;
+use crate::state_machine::layout::collection::{Added, NameHash};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -47,6 +47,7 @@ const IS_MERGED: u8 = 1;
 const HAS_KEY: u8 = 2;
 const IS_UNMERGED: u8 = 4;
 const HAS_ADDED: u8 = 8;
+const HAS_REMOVED: u8 = 16;
 
 /// The order of the index: the revision that removed some parts, and their id.
 pub(super) type Position = (u64, u64);
@@ -91,6 +92,8 @@ pub(crate) struct Kept {
     pub added: Option<Added>,
     /// The hash of their key, with [`Feature::TracedParts`].
     pub key_hash: Option<u64>,
+    /// The members that clients have removed from their key since. See [`rebuilt::note_removals`].
+    pub removed: Vec<NameHash>,
     /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
     pub entry: Slice,
 }
@@ -113,6 +116,7 @@ impl Kept {
             is_unmerged: false,
             added: None,
             key_hash: None,
+            removed: Vec::new(),
             entry: Slice::clone(&found.stored),
         })
     }
@@ -137,6 +141,11 @@ impl Kept {
             (added, entry) = (Some(place), rest);
         }
 
+        let mut removed = Vec::new();
+        if flags & HAS_REMOVED != 0 {
+            (removed, entry) = record::split(key, entry)?;
+        }
+
         Ok(Self {
             revision,
             id,
@@ -145,6 +154,7 @@ impl Kept {
             is_merged: flags & IS_MERGED != 0,
             is_unmerged: flags & IS_UNMERGED != 0,
             key_hash,
+            removed,
             entry: entry.into(),
         })
     }
@@ -164,9 +174,18 @@ impl Kept {
             flags |= HAS_ADDED;
             tail.extend_from_slice(&record::encode(added));
         }
+        if !self.removed.is_empty() {
+            flags |= HAS_REMOVED;
+            tail.extend_from_slice(&record::encode(&self.removed));
+        }
 
         tail.extend_from_slice(&self.entry);
         record::encode_with_tail(&(self.bytes, flags), &tail)
+    }
+
+    /// Writes their record in an index.
+    pub(super) fn store(&self, cx: &mut Context<'_>, index: u64) {
+        cx.batch.put(place(index, self.position()), self.encode());
     }
 
     /// Reads their entry.
@@ -390,8 +409,7 @@ fn store(
         parts::take_id(cx, history.kept.index);
     }
 
-    cx.batch
-        .put(place(history.kept.index, kept.position()), kept.encode());
+    kept.store(cx, history.kept.index);
     rebuilt::note(cx, history, kept)
 }
 

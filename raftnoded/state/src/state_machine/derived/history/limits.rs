@@ -145,12 +145,12 @@ pub(crate) fn remove_first(
     first.bytes
 }
 
-/// Makes each replaced entry of a key brief, also below the floor, and gives up its parts.
-pub(crate) fn purge_key(
+/// Makes the entries that some changes have replaced brief, also below the floor, and gives up their parts.
+pub(crate) fn purge(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
     id: NamespaceId,
-    key: &[u8],
+    is_purged: impl Fn(&log::Change<'_>) -> bool,
 ) -> Result<(), EngineError> {
     let Some(mut history) = current(recorder, cx, id)? else {
         return Ok(());
@@ -160,7 +160,7 @@ pub(crate) fn purge_key(
     let (batch, mut replaced) = (&cx.batch, Replaced::new(id));
     let (mut chunks, mut parts) = (BTreeSet::new(), BTreeMap::new());
     log::visit(batch, id, history.first..history.end, false, |change| {
-        if let Some(old) = change.old.filter(|_| change.key == key) {
+        if let Some(old) = change.old.filter(|_| is_purged(change)) {
             chunks.insert(change.place.0);
             let old = replaced.read(batch, old)?;
             let kept = history.kept.find(batch, change.head.revision, old)?;
@@ -174,8 +174,8 @@ pub(crate) fn purge_key(
     let batch = &mut cx.batch;
     for chunk in chunks {
         rewrite(batch, (id, chunk), &mut history, |change, stored| {
-            (change.key == key)
-                .then(|| record::brief(Key::Entry(id, key), stored))
+            is_purged(change)
+                .then(|| record::brief(Key::Entry(id, change.key), stored))
                 .transpose()
         })?;
     }

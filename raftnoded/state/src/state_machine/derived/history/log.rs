@@ -378,6 +378,8 @@ pub(crate) struct Log<'a> {
     pub newest: u64,
     /// The chunks that scans visit, in order. A reader that knows where its keys are may leave out others.
     pub only: &'a [Range<u64>],
+    /// The user who gets its values, or 0. See [`Private`](super::moves::Private).
+    pub viewer: u64,
 }
 
 impl<'a> Log<'a> {
@@ -398,12 +400,18 @@ impl<'a> Log<'a> {
             history,
             newest,
             only: std::slice::from_ref(&(0..u64::MAX)),
+            viewer: 0,
         })
     }
 
     /// Opens the history in a state that has its applied position.
     pub(crate) fn of_view(view: &'a dyn Reader, name: &'a str) -> Result<Self, StoreError> {
         Self::open(view, name, globals::revision(view)?)
+    }
+
+    /// Hides the values that have moved to keys which a user may not read.
+    pub(crate) fn seen_by(self, viewer: u64) -> Self {
+        Self { viewer, ..self }
     }
 
     pub(crate) fn unavailable(&self, wanted: Moment, is_future: bool) -> StoreError {

@@ -11,7 +11,8 @@
 //! | [`recorder`] | Appends the changes of each log entry. |
 //! | [`patch`] | The past contents of short bitmaps. |
 //! | [`kept`] | The contents of deleted collections and Bloom filters. |
-//! | [`rebuilt`] | Finds those that a program deletes again and again. |
+//! | [`rebuilt`] | The latest versions of those, and the members that were removed from them since. |
+//! | [`moves`] | Follows keys through their moves, for privacy and for purges. |
 //! | [`large`] | Appends the pieces of large changes. |
 //! | [`limits`] | Settings, trimming and purging. |
 //!
@@ -36,6 +37,7 @@ pub(crate) mod kept;
 pub(crate) mod large;
 pub(crate) mod limits;
 pub(crate) mod log;
+pub(crate) mod moves;
 pub(crate) mod patch;
 pub(crate) mod rebuilt;
 pub(crate) mod recorder;

@@ -46,6 +46,7 @@
 
 use std::collections::{BTreeMap, btree_map};
 
+use bytes::Bytes;
 use common::types::{EventKind, KeyName};
 use raftnoded_base::engine::{Batch, EngineError, RawKey, Slice};
 use raftnoded_base::limits::{
@@ -58,6 +59,7 @@ use super::{
     kept::{self, Handover, Kept},
     large, limits,
     log::{self, Head, Link, Stamp},
+    rebuilt,
     retention::{self, Item, Space, Verdict},
 };
 use crate::state_machine::context::Context;
@@ -304,6 +306,21 @@ impl Recorder {
         // Without room, the change is not recorded, and leaves a gap. That does not hold while a large change runs,
         // because it may need the history that the gap would clear. See `record`.
         Ok(self.has_room(0) || !cx.locks.holders().is_empty())
+    }
+
+    /// Notes that a client has removed members from a key, in case the history keeps an earlier collection of it.
+    pub(crate) fn note_removals(
+        &mut self,
+        cx: &mut Context<'_>,
+        (id, key): (NamespaceId, &[u8]),
+        names: &[Bytes],
+    ) -> Result<(), EngineError> {
+        match self.open(&cx.batch, id)? {
+            Some(open) if open.history.kept.bytes > 0 => {
+                rebuilt::note_removals(cx, &open.history.kept, key, names)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Offers the parts of a removed entry to the history of its namespace. Returns whether it takes them.

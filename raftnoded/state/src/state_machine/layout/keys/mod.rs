@@ -106,6 +106,8 @@ table! {
     [0x00, 0x12] Jumps => "jumps of the date";
     /// A list with each running `LargeChange`.
     [0x00, 0x18] LargeChanges => "running large changes";
+    /// The `OpenRun` whose further actions the next log entries apply.
+    [0x00, 0x19] OpenRun => "open run";
     /// The progress of erasing: `Erasure`.
     [0x00, 0x21] Erasure => "progress of erasing";
 

@@ -45,6 +45,9 @@ const TYPE_BITS: [(u8, ValueType); 3] = [
     (0x30, ValueType::Hash),
 ];
 
+/// An entry with a value adds this to its form if it [is claimed](EntryHead::is_claimed).
+const CLAIMED: u8 = 0x40;
+
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamespaceRecord {
@@ -71,12 +74,20 @@ pub struct EntryHead {
     pub sketch: Option<u64>,
     /// The type of the value. It is stored only together with the value.
     pub value_type: Option<ValueType>,
+    /// Whether a client has created the key on the condition that it was free, or with a script, which can check that.
+    /// It is stored only together with the value.
+    pub is_claimed: bool,
 }
 
 impl EntryHead {
     /// Returns the size of the value that users see, for counts and quotas.
     pub fn size(&self, value: &[u8]) -> u64 {
         self.sketch.unwrap_or(value.len() as u64)
+    }
+
+    /// Returns whether the entry is a lock without a lease: it was claimed, and it expires, in case its holder dies.
+    pub(crate) fn is_timed_lock(&self) -> bool {
+        self.is_claimed && matches!(self.life, Life::Until(_) | Life::Date(_))
     }
 }
 
@@ -302,12 +313,13 @@ pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
         .iter()
         .find(|(_, value_type)| Some(*value_type) == head.value_type)
         .map_or(0, |(bits, _)| *bits);
+    let bits = type_bits | if head.is_claimed { CLAIMED } else { 0 };
 
     // Use the shortest form that has all the fields.
     match (head.sketch, head.life) {
         (Some(size), life) => with_tail(FORM_SKETCH, &(numbers, life, size), value),
-        (None, Life::Forever) => with_tail(FORM | type_bits, &numbers, value),
-        (None, life) => with_tail(FORM_EXPIRING | type_bits, &(numbers, life), value),
+        (None, Life::Forever) => with_tail(FORM | bits, &numbers, value),
+        (None, life) => with_tail(FORM_EXPIRING | bits, &(numbers, life), value),
     }
 }
 
@@ -320,7 +332,9 @@ pub fn decode_entry<'a>(
         return Err(corrupt(key, "it is empty"));
     };
 
-    // Split the first byte into the form and the type. Only the two forms with a value can have a type.
+    // Split the first byte into the form, the claim and the type. Only the two forms with a value can have those.
+    let is_claimed = first & CLAIMED != 0 && first & 0x0f <= FORM_EXPIRING;
+    let first = if is_claimed { first ^ CLAIMED } else { first };
     let typed = TYPE_BITS
         .iter()
         .find(|(bits, _)| *bits == first & !FORM_EXPIRING);
@@ -352,6 +366,7 @@ pub fn decode_entry<'a>(
         life,
         sketch,
         value_type,
+        is_claimed,
     };
     Ok((head, value))
 }

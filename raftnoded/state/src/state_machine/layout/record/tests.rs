@@ -11,6 +11,7 @@ fn entries_round_trip_whatever_their_length() {
     {
         for length in [0, 1, 50, 200, 255, 256, 257, 10_000] {
             let head = EntryHead {
+                is_claimed: false,
                 create_revision: u64::MAX,
                 revision: u64::MAX,
                 version: u64::MAX,

@@ -13,7 +13,7 @@
 //! A watch uses [`events`] when it resumes at a revision that the [hub](crate::hub) no longer has. Users call
 //! [`list_changes`]. Both take the same three steps:
 //!
-//! 1. A scan picks the changes for a page into a [`Selection`], without their values.
+//! 1. A scan picks the changes for a page into a [`Page`], without their values.
 //! 2. [`find_written`] scans again, for where the log has their new values.
 //! 3. [`events_of`] reads the values, and may end the page earlier if they are large.
 
@@ -29,6 +29,7 @@ use raftnoded_base::limits::MAX_BITMAP_READ;
 
 use super::{
     bitmaps::{self, Rewinder},
+    selection::Selected,
     sieve::Sieve,
     values::Values,
 };
@@ -72,12 +73,12 @@ struct Picked {
 
 /// The changes for a page.
 #[derive(Default)]
-struct Selection {
+struct Page {
     picked: Vec<Picked>,
     key_bytes: usize,
 }
 
-impl Selection {
+impl Page {
     /// Adds a change, unless the page is full. Returns whether it was added.
     fn add(&mut self, namespace: &str, change: &Change<'_>, limit: usize) -> bool {
         let has_room = self.picked.len() < limit && self.key_bytes < MAX_KEY_BYTES;
@@ -299,10 +300,11 @@ pub fn events(
     range: KeyRange<'_>,
     from: Cursor,
     sieve: Option<&Sieve>,
+    user: u64,
     max_bytes: usize,
 ) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
     require_unlocked(view, namespace, range)?;
-    let mut log = Log::of_view(view, namespace)?;
+    let mut log = Log::of_view(view, namespace)?.seen_by(user);
     if let Some(sieve) = sieve {
         sieve.narrow(&mut log);
     }
@@ -323,7 +325,7 @@ pub fn events(
 
     // Pick the changes after `from`. Count them within each revision as the hub does, so that a cursor is valid in both.
     // The change that no longer fits gets a cursor, too, which shows below that more follow.
-    let mut page = Selection::default();
+    let mut page = Page::default();
     let mut cursors = Vec::new();
     let mut is_complete = true;
     let mut current = Cursor::at(from.revision);
@@ -360,12 +362,15 @@ pub fn list_changes(
     user: u64,
     max_bytes: usize,
 ) -> Result<HistoryPage, StoreError> {
-    let log = Log::of_view(view, &list.namespace)?;
-    let before = start_of_page(&log, list)?;
-    let range = KeyRange::from(&list.target);
-    require_unlocked(view, &list.namespace, range)?;
+    let log = Log::of_view(view, &list.namespace)?.seen_by(user);
+    let mut selected = Selected::new(&log, &list.target)?;
+    if let Some(revision) = list.revision {
+        log.check_changes(revision)?;
+        selected = selected.within(revision..=revision);
+    }
+    require_unlocked(view, &list.namespace, selected.range)?;
 
-    let (mut picked, is_complete) = pick_newest(&log, list, range, before)?;
+    let (mut picked, is_complete) = pick_newest(&log, list, &selected)?;
 
     // `find_written` needs the changes oldest first.
     picked.reverse();
@@ -409,39 +414,30 @@ pub fn list_changes(
     Ok(page)
 }
 
-/// Returns the position from which a page goes back through the log. The page has only changes before it.
-fn start_of_page(log: &Log<'_>, list: &ListChanges) -> Result<ChangePosition, StoreError> {
-    let mut before = match list.page.as_deref() {
-        Some(token) => decode_token(token)?,
-        None => (u64::MAX, 0),
-    };
-
-    // For a single revision, skip the chunks after the first one that has a later change.
-    if let Some(revision) = list.revision {
-        log.check_changes(revision)?;
-        let last_chunk = log.search(|head| head.revision > revision)?;
-        before = before.min((last_chunk, u32::MAX));
-    }
-    Ok(before)
-}
-
-/// Picks the changes before a position that a listing wants, newest first. Also returns whether those are all of them.
+/// Picks the changes that a page of a listing wants, newest first. Also returns whether those are all that are left.
 fn pick_newest(
     log: &Log<'_>,
     list: &ListChanges,
-    range: KeyRange<'_>,
-    before: ChangePosition,
-) -> Result<(Vec<Picked>, bool), EngineError> {
+    selected: &Selected<'_>,
+) -> Result<(Vec<Picked>, bool), StoreError> {
+    // The page has only changes before this position. Skip the chunks after the first one with a later revision.
+    let mut before = (
+        log.search(|head| head.revision > selected.last())?,
+        u32::MAX,
+    );
+    if let Some(token) = &list.page {
+        before = before.min(decode_token(token)?);
+    }
+
     let limit = page_limit(list.limit, MAX_CHANGES);
-    let mut selection = Selection::default();
+    let mut page = Page::default();
     let mut is_complete = true;
 
     let (last_chunk, _) = before;
     let reverse = true;
     log.visit(last_chunk, reverse, |change| {
         // The scan goes backwards, so nothing after an earlier revision can match.
-        let revision = change.head.revision;
-        if list.revision.is_some_and(|wanted| revision < wanted) {
+        if change.head.revision <= selected.before() {
             return STOP;
         }
 
@@ -451,16 +447,15 @@ fn pick_newest(
             Ok(!change.head.key_exists_after() && log.reader.get(&place.encode())?.is_none())
         };
         let is_wanted = change.place < before
-            && list.revision.is_none_or(|wanted| revision == wanted)
-            && range.contains(change.key)
+            && selected.has(change)
             && (!list.only_deleted || is_still_deleted()?);
 
         if is_wanted {
-            is_complete = selection.add(log.name, change, limit);
+            is_complete = page.add(log.name, change, limit);
         }
         if is_complete { CONTINUE } else { STOP }
     })?;
-    Ok((selection.picked, is_complete))
+    Ok((page.picked, is_complete))
 }
 
 /// Returns the token for the page before a position.

@@ -1,6 +1,7 @@
 //! The differences between two states, ordered by key.
 //!
-//! Only keys with a change between the states can differ. Each page scans the later changes once, without their values.
+//! Only keys with a selected change between the states count. Each is compared before the first of those changes and
+//! after the last. Each page scans the later changes once, without their values.
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +19,7 @@ use raftnoded_base::engine::{EngineError, Reader, Slice};
 use super::{
     changes::{MAX_CHANGES, UNSENT_FACTOR},
     moment::revision_at,
+    selection::Selected,
     values::Values,
 };
 use crate::state_machine::context::{bits, locks::require_unlocked};
@@ -41,12 +43,14 @@ struct Changed {
 pub fn diff(
     view: &dyn Reader,
     diff: &Diff,
+    user: u64,
     now_ms: u64,
     max_bytes: usize,
 ) -> Result<DiffPage, StoreError> {
-    let log = Log::of_view(view, &diff.namespace)?;
+    let log = Log::of_view(view, &diff.namespace)?.seen_by(user);
     let (mut page, range) = start(&log, diff, now_ms)?;
-    let changed = first_changed(&log, range, &page)?;
+    let selected = Selected::new(&log, &diff.target)?.within(0..=page.to);
+    let changed = first_changed(&log, range, &selected, page.from)?;
 
     // Prepare to read the entries of both states from the history.
     let values = |side: fn(&Changed) -> Option<Old>| {
@@ -109,7 +113,7 @@ fn start<'a>(
     diff: &'a Diff,
     now_ms: u64,
 ) -> Result<(DiffPage, KeyRange<'a>), StoreError> {
-    let (mut page, mut range) = (DiffPage::default(), KeyRange::from(&diff.target));
+    let (mut page, mut range) = (DiffPage::default(), KeyRange::from(&diff.target.keys));
     require_unlocked(log.reader, log.name, range)?;
     if let Some(token) = &diff.page {
         let (from, rest) = token.split_first_chunk().ok_or(Rejection::InvalidPage)?;
@@ -138,10 +142,11 @@ fn start<'a>(
 fn first_changed(
     log: &Log<'_>,
     range: KeyRange<'_>,
-    page: &DiffPage,
+    selected: &Selected<'_>,
+    from: u64,
 ) -> Result<BTreeMap<Vec<u8>, Changed>, EngineError> {
     let mut first = BTreeMap::<Vec<u8>, Changed>::new();
-    log.after(page.from, |change| {
+    log.after(from, |change| {
         // Keep only the lowest keys. Once the map is full, ignore a key beyond its last one, and let a lower new key
         // replace that one.
         let is_full = first.len() > MAX_CHANGES;
@@ -153,10 +158,10 @@ fn first_changed(
             return CONTINUE;
         }
 
-        // A change up to the second state adds its key, or becomes its last change. The first change after that state
-        // has replaced the entry that the key had in it.
-        match (first.get_mut(change.key), change.head.revision <= page.to) {
-            (Some(known), true) => known.last = change.head,
+        // A selected change adds its key, or becomes its last change. The next change after that has replaced the
+        // entry that it wrote.
+        match (first.get_mut(change.key), selected.has(change)) {
+            (Some(known), true) => (known.last, known.after) = (change.head, None),
             (Some(known), false) if known.last.key_exists_after() => {
                 known.after = known.after.or(change.old)
             }

@@ -8,6 +8,7 @@
 //! | [`bitmaps`] | Gives the events of bitmaps their values. |
 //! | [`sieve`] | Finds the changes of many watches with one scan. |
 //! | [`diff`] | Compares two states. |
+//! | [`selection`] | Tells which changes a listing, a diff or an undo covers. |
 //! | [`moment`] | Finds the revision of a time. |
 //! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 
@@ -15,6 +16,7 @@ pub(crate) mod bitmaps;
 pub(crate) mod changes;
 pub(crate) mod diff;
 pub(crate) mod moment;
+pub(crate) mod selection;
 pub(crate) mod sieve;
 pub(crate) mod values;
 
@@ -72,6 +74,13 @@ impl<'a> Past<'a> {
         let log = Log::open(batch, namespace, newest)?;
         log.check_state(revision)?;
         Ok(Self { log, revision })
+    }
+
+    /// Hides the values that have moved to keys which a user may not read.
+    #[must_use]
+    pub fn seen_by(mut self, user: u64) -> Self {
+        self.log.viewer = user;
+        self
     }
 
     /// Calls `visit` once for each change that a read may scan, until it fails.

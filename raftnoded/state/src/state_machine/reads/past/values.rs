@@ -6,12 +6,13 @@
 //!
 //! A short bitmap is put together from its [patches](patch).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use raftnoded_base::engine::{EngineError, Reader, Slice};
 use raftnoded_base::limits::MAX_BITMAP_READ;
 
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
+use crate::state_machine::derived::history::moves::Private;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::{entry::Found, record};
 use crate::state_machine::{context::bits, derived::history::patch};
@@ -34,6 +35,7 @@ pub(crate) struct Values<'a> {
     wanted: Vec<(Vec<u8>, Old)>,
     /// The replaced entries of each wanted bitmap, in the order of the log.
     chains: HashMap<Vec<u8>, Vec<Old>>,
+    private: Private,
 }
 
 impl<'a> Values<'a> {
@@ -52,6 +54,7 @@ impl<'a> Values<'a> {
             missing: 0,
             wanted: Vec::new(),
             chains: HashMap::new(),
+            private: Private::default(),
         };
 
         // Find the references among the wanted entries whose values are no longer current.
@@ -59,6 +62,16 @@ impl<'a> Values<'a> {
             values.want(key, old)?;
             values.wanted.push((key.to_vec(), old));
         }
+
+        // Find the values that the viewer must not get.
+        let first_chunk = values.wanted.iter().map(|(_, old)| old.chunk).min();
+        if let Some(chunk) = first_chunk.filter(|_| log.viewer != 0) {
+            let since =
+                log::read_change(reader, id, (chunk, 0), |first| Some(first.head.revision))?;
+            let keys = BTreeSet::from_iter(values.wanted.iter().map(|(key, _)| &key[..]));
+            values.private = Private::find(log, log.viewer, since, &|key| keys.contains(key))?;
+        }
+
         let Some(&earliest) = values.targets.keys().next() else {
             return Ok(values);
         };
@@ -94,10 +107,14 @@ impl<'a> Values<'a> {
         Ok(())
     }
 
-    /// Returns the record of a wanted entry. It is [brief](record::brief) if the value is not kept.
+    /// Returns the record of a wanted entry. It is [brief](record::brief) if the value is not kept, or is
+    /// [private](Private).
     pub(crate) fn read(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
         let place = Key::Entry(self.id, key);
         let stored = Slice::from(self.replaced.read(self.reader, old)?);
+        if self.is_private(key, old)? {
+            return record::brief(place, &stored);
+        }
         if record::patched_size(&stored).is_some() {
             return patch::entry(place, &stored, self.bitmap(key, old)?.as_deref());
         }
@@ -131,11 +148,18 @@ impl<'a> Values<'a> {
 
     /// Like [`read`](Self::read), but returns a patch as it is.
     pub(crate) fn unjoined(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
+        let is_private = self.is_private(key, old)?;
         let stored = self.replaced.read(self.reader, old)?;
         match record::patched_size(stored) {
-            Some(_) => Ok(stored.into()),
-            None => self.read(key, old),
+            Some(_) if !is_private => Ok(stored.into()),
+            _ => self.read(key, old),
         }
+    }
+
+    fn is_private(&mut self, key: &[u8], old: Old) -> Result<bool, EngineError> {
+        let stored = self.replaced.read(self.reader, old)?;
+        let (head, _) = record::decode_entry(Key::Entry(self.id, key), stored)?;
+        Ok(self.private.hides(key, head.revision))
     }
 
     /// Returns the value of a wanted entry, if it is a patch whose value is kept.

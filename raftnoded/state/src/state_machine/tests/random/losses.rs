@@ -187,14 +187,14 @@ impl Game {
 
         let mut undo = of_key(self.key(), changes);
         if let length @ (0 | 2) = self.random.random_range(0..3) {
-            undo.target = WatchTarget::Prefix(undo.target.prefix().slice(..length));
+            undo.target = WatchTarget::Prefix(undo.target.keys.prefix().slice(..length)).into();
         }
         undo
     }
 
     fn undo(&mut self) {
         let undo = self.any_undo();
-        let by_tenant = undo.target.prefix().starts_with(b"t/") && self.random.random();
+        let by_tenant = undo.target.keys.prefix().starts_with(b"t/") && self.random.random();
         let author = if by_tenant {
             self.tenant
         } else {
@@ -246,7 +246,7 @@ impl Game {
         // The model lacks the states within a revision, to which the undo of one change may return.
         let undone = preview.effects.undone;
         let is_one_change =
-            undo.changes == Reverted::Latest && matches!(undo.target, WatchTarget::Key(_));
+            undo.changes == Reverted::Latest && matches!(undo.target.keys, WatchTarget::Key(_));
         let start = match undo.changes {
             Reverted::After(_) | Reverted::AfterBeside(..) => self.state_at(undone),
             _ if is_one_change && !self.single.contains(&undone) => None,
@@ -309,7 +309,7 @@ impl Game {
                 .keys
                 .iter()
                 .any(|(own, effect)| *own == bytes && effect.is_skip());
-            if namespace == undo.namespace && undo.target.includes(&bytes) && !is_skipped {
+            if namespace == undo.namespace && undo.target.has_key(&bytes) && !is_skipped {
                 let former = state.get(key).map(|(_, contents)| contents);
                 assert_eq!(after.get(key), former, "{key}, by {undo:?}: {preview:?}");
             }

@@ -218,7 +218,7 @@ impl Game {
         let (namespace, target) = (name.to_owned(), target.clone());
         let undo = Undo {
             namespace: namespace.clone(),
-            target,
+            target: target.into(),
             revision,
         };
         let refusal = match (undone, conflict) {
@@ -425,7 +425,7 @@ impl Game {
         let (mut from, mut watched) = (Cursor::at(oldest + 1), Vec::new());
         while from.revision <= self.single.index {
             let (page, next) =
-                events(engine, name, (&target).into(), from, None, max_bytes).unwrap();
+                events(engine, name, (&target).into(), from, None, 0, max_bytes).unwrap();
             watched.extend(
                 page.iter()
                     .map(|(event, _)| event.read(true, false).unwrap()),
@@ -436,7 +436,7 @@ impl Game {
 
         let mut request = ListChanges {
             namespace: name.clone(),
-            target,
+            target: target.into(),
             revision: None,
             only_deleted: false,
             with_values: true,

@@ -385,7 +385,7 @@ impl Game {
     fn check_diff(&self, prefix: Name, from: usize, to: usize) {
         let mut request = Diff {
             namespace: SPACE.to_owned(),
-            target: WatchTarget::Prefix(prefix.into()),
+            target: WatchTarget::Prefix(prefix.into()).into(),
             from: (from as u64).into(),
             to: Some((to as u64).into()),
             with_values: true,
@@ -394,7 +394,7 @@ impl Game {
         };
         let mut found = Vec::new();
         loop {
-            let page = diff(&**self.store.engine(), &request, 0, 2000).unwrap();
+            let page = diff(&**self.store.engine(), &request, 0, 0, 2000).unwrap();
             let value = |side: DiffEntry| (!side.lacks_value).then_some(side.value);
             found.extend(
                 page.differences
@@ -430,6 +430,7 @@ impl Game {
             KeyRange::ALL,
             Cursor::at(revision as u64 + 1),
             None,
+            0,
             usize::MAX,
         )
         .unwrap();

@@ -13,8 +13,8 @@ use common::{
 use raftnoded_base::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES, SHRINK_ELEMENTS};
 
 use super::{
-    ALL, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
-    pending_place, require, since,
+    ALL, CONSUMERS, ConsumerRecord, GROUPS, GroupRecord, PENDING, PendingRecord, Time, before,
+    find, get, groups, pending_place, place, require, since,
 };
 use crate::state_machine::commands::collections::{
     group, number,
@@ -22,9 +22,12 @@ use crate::state_machine::commands::collections::{
 };
 use crate::state_machine::context::elements::{Elements, to_usize};
 use crate::state_machine::derived::class::Class;
-use crate::state_machine::layout::{collection, record};
+use crate::state_machine::layout::{collection, keys::Key, record};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
+
+/// The maximum number of consumers and pending items that [`clear`] copies.
+const MAX_COPIED_ROWS: u64 = 10_000;
 
 /// The bytes that the items of a delivery or a claim may still take, with their pending rows.
 struct Room {
@@ -659,4 +662,44 @@ pub(crate) fn restart(stream: &mut Writer<'_, '_>) -> Result<(), StoreError> {
         stream.resize(1, group.bytes.cast_signed());
     }
     Ok(())
+}
+
+/// Gives all items of a stream to the history, if that is possible. Returns whether it has. See [`Writer::clear`].
+///
+/// The history gets the groups, too. So the stream goes on with copies of them, which must be small.
+pub(crate) fn clear(stream: &mut Writer<'_, '_>) -> Result<bool, StoreError> {
+    if !stream.may_clear() {
+        return Ok(false);
+    }
+    let all = groups(&stream.read(), &[]).collect::<Result<Vec<_>, _>>()?;
+    let rows: u64 = all
+        .iter()
+        .map(|(_, group)| group.consumers + group.pending)
+        .sum();
+    if rows > MAX_COPIED_ROWS {
+        return Ok(false);
+    }
+
+    stream.clear()?;
+    for (name, mut group) in all {
+        let (first, end) = (
+            place(group.id, CONSUMERS, &[]),
+            place(group.id, PENDING + 1, &[]),
+        );
+        let rows = stream.read().state.between(first, end, End::Front);
+        let rows = rows.collect::<Result<Vec<_>, _>>()?;
+
+        group.id = stream.take_other_id()?;
+        for (old_place, stored) in rows {
+            if let Key::Element(_, section, rest) = Key::decode(&old_place)? {
+                stream.put(place(group.id, section, rest), stored)?;
+            }
+        }
+        stream.put(
+            stream.read().record.place(GROUPS, &name),
+            record::encode(&group),
+        )?;
+        stream.resize(1, group.bytes.cast_signed());
+    }
+    Ok(true)
 }
