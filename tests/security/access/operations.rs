@@ -363,6 +363,9 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("POST", "/v1/txn", txn)), Some("MSETNX K 1")),
         row("run", Write, |n, k| write(Run { steps: vec![Step::Put(Put::new(n, k, "1"))], ..Run::default() }),
             None, Some("MSET K 1 K 2")),
+        row("actions", Write, |n, k| write(protocol::Command::Actions(protocol::Actions {
+                run: protocol::Run { steps: vec![protocol::Step::Put(Put::new(n, k, "1")); 2], ..protocol::Run::default() }, lengths: vec![1; 2] })),
+            None, None),
         row("read elements", Read, |n, k| read(Query::Elements(ReadElements::new(n, k))),
             Some(("GET", "/v1/elements/N/K", "")), Some("LRANGE K 0 -1")),
         row("look up", Read, |n, k| look_up(n, k, Stream, Lookup::Length), None, Some("XREAD STREAMS K 0")),

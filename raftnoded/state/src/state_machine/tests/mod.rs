@@ -1,5 +1,6 @@
 //! Random commands against a plain model, and damage of every kind, on every engine.
 
+mod actions;
 mod basics;
 mod bitmaps;
 mod bloom;
