@@ -266,12 +266,9 @@ impl IntoFuture for UndoRequest {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let undo = self.with_delete().await?;
-            let (client, revert) = (&undo.client, undo.payload());
-            match (revert.to_undo(), undo.is_dry_run) {
-                (Some(plain), true) => client.ask_history(plain, Linearizable).await,
-                (Some(plain), false) => Ok(*client.write(plain).await?),
-                (None, true) => Ok(undo.preview().await?.effects),
-                (None, false) => Ok(*client.write(revert).await?),
+            match undo.is_dry_run {
+                true => Ok(undo.preview().await?.effects),
+                false => Ok(*undo.client.write(undo.payload()).await?),
             }
         })
     }

@@ -243,24 +243,6 @@ impl From<Undo> for Revert {
     }
 }
 
-impl Revert {
-    /// Returns the same request as a plain [`Undo`], unless it uses further options.
-    pub fn to_undo(&self) -> Option<Undo> {
-        let revision = match self.changes {
-            Reverted::Latest => None,
-            Reverted::Revision(revision) => Some(revision),
-            Reverted::After(_) | Reverted::RevisionBeside(..) | Reverted::AfterBeside(..) => {
-                return None;
-            }
-        };
-        self.unchanged_since.is_none().then(|| Undo {
-            namespace: self.namespace.clone(),
-            target: self.target.clone(),
-            revision,
-        })
-    }
-}
-
 /// Returns what a delete would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PreviewDelete {

@@ -469,7 +469,7 @@ pub struct Run {
 /// The reply to a [`Run`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunReply {
-    /// The revision of all changes.
+    /// The revision of all changes, or of the first of several actions.
     pub revision: Revision,
     /// One result for each step that ran, or `None` if a comparison did not hold.
     pub results: Option<Vec<StepResult>>,

@@ -31,16 +31,21 @@ impl Undo<'_> {
         let (namespace, effects) = (scope.namespace, &preview.effects);
         // JSON has the skipped keys in its record, and stderr may have to hold an error.
         let is_json = output.format() == Format::Json;
-        let sample = match self.changes.moment() {
-            _ if is_json || changed(effects) == 0 => report::Sample::new(),
-            None if !matches!(self.changes, Changes::Listed) => {
-                report::sample_of_revision(client, namespace, effects).await
-            }
-            _ => {
-                let sample = report::sample_of_moment(client, scope, effects);
-                output.spin("comparing", sample).await
+        let (undone, is_listed) = (effects.undone, matches!(self.changes, Changes::Listed));
+        let states = match self.changes {
+            _ if is_json || changed(effects) == 0 => None,
+            Changes::After(_) => Some((undone, effects.revision)),
+            Changes::Listed => Some((scope.target.revisions[0].start() - 1, effects.revision)),
+            Changes::Latest(_) | Changes::Revision(_) => {
+                (changed(effects) == 1).then_some((undone - 1, undone))
             }
         };
+        let mut sample = report::Sample::new();
+        if let Some(states) = states {
+            sample = output
+                .spin("comparing", report::sample(client, scope, effects, states))
+                .await;
+        }
 
         let from = self
             .changes
@@ -53,7 +58,7 @@ impl Undo<'_> {
                 let title = format!("To go back to revision {}", effects.undone);
                 report::plan_of_several(&title, preview, &sample, &diff, style)
             }
-            None if matches!(self.changes, Changes::Listed) => {
+            None if is_listed => {
                 let title = format!("To undo {}", self.actions());
                 report::plan_of_several(&title, preview, &sample, &diff, style)
             }
@@ -131,9 +136,6 @@ impl Undo<'_> {
     fn print(&self, reply: &UndoReply, notes: &[UndoNote], output: &Output) -> Result<(), Failure> {
         let text = || match changed(reply) {
             _ if output.is_quiet() => String::new(),
-            0 if self.changes.moment().is_none() => {
-                "OK  nothing to undo: the keys have moved back already\n".to_owned()
-            }
             0 => unchanged(reply),
             _ if matches!(self.changes, Changes::Listed) => {
                 report::summary(reply, &format!("undid {}", self.actions()))
@@ -174,13 +176,6 @@ impl Undo<'_> {
         {
             self.changes = Changes::After(empty);
             plan = self.plan(client, invocation).await;
-        }
-
-        // A script may undo a move in both of its namespaces, and the first undo has done it all.
-        if let (Err(error), false) = (&plan, is_dry_run)
-            && let Some(effects) = self.if_moved_back(error, client, invocation).await
-        {
-            return self.print(&effects, &[], output).map(|()| None);
         }
 
         let plan = self.explain(plan, client, invocation).await?;

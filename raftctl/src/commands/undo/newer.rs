@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::Newer,
-    types::{Consistency, Event, EventKind, Get, Revision, UndoEffect, UndoNote, UndoReply},
+    types::{Event, EventKind, Revision, UndoEffect, UndoNote, UndoReply},
 };
 
 use super::{Invocation, Scope, Undo, notes};
@@ -69,9 +69,7 @@ impl Undo<'_> {
             several @ (Changes::After(_) | Changes::Listed) => several,
         };
         let mut hint = match &error {
-            Error::UndoConflict { key, .. } => {
-                self.ways_back(key, undone, client, invocation).await
-            }
+            Error::UndoConflict { key, .. } => self.way_to_history(key, invocation),
             _ => String::new(),
         };
         let failure = Failure::Api(error);
@@ -103,39 +101,15 @@ impl Undo<'_> {
         failure.with_other_hint(&hint)
     }
 
-    /// Returns how to see or restore a key as it was before a revision. A history lacks the past of most collections.
-    async fn ways_back(
-        &self,
-        key: &Bytes,
-        undone: Revision,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> String {
-        let (namespace, before) = (self.scope.namespace, undone.saturating_sub(1));
-        let (program, scope) = (invocation.program(), Scope::new(namespace, Some(key), None));
+    /// Returns how to see the changes of a key.
+    fn way_to_history(&self, key: &Bytes, invocation: &Invocation) -> String {
         // After `--`, no namespace is the subcommand `purge`.
+        let (program, namespace) = (invocation.program(), self.scope.namespace);
         let history = match namespace {
             "purge" => format!("{program} history --diff -- purge {}", word(key)),
-            _ => scope.command(program, "history", "--diff"),
+            _ => Scope::new(namespace, Some(key), None).command(program, "history", "--diff"),
         };
-        let mut hint = format!("`{history}` shows the changes");
-        let get = Get::new(namespace, key.clone());
-        let old = client.get_or_describe(&get, Some(before.into()), Consistency::Linearizable);
-        if old.await.is_ok_and(|it| it.entry.is_some()) {
-            let get = scope.command(program, "get", &format!("--revision {before}"));
-            hint += &format!(", `{get}` the old value");
-        }
-        let rollback = Undo {
-            scope,
-            changes: Changes::After(before.into()),
-            newer: None,
-            unchanged_since: None,
-        };
-        let plan = rollback.plan(client, invocation).await;
-        if plan.is_ok_and(|it| changed(&it.preview.effects) > 0) {
-            hint += &format!("; --to {before} instead of --revision also discards later changes");
-        }
-        hint
+        format!("`{history}` shows the changes")
     }
 
     /// Notes how the keys that this undo has skipped can still come back.
@@ -230,46 +204,6 @@ impl Undo<'_> {
                 )
             });
         Some(Vec::from_iter(ways).join("\n"))
-    }
-
-    /// Returns the preview of an undo whose keys have all moved back already, as after the undo of their other names.
-    pub(super) async fn if_moved_back(
-        &self,
-        error: &Error,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<UndoReply> {
-        let (Error::UndoConflict { key, undone, .. }, true) =
-            (error, self.scope.target.has_all_changes())
-        else {
-            return None;
-        };
-        let history = client
-            .namespace(self.scope.namespace)
-            .key_history(key.clone());
-        let page = history.revision(*undone).limit(1).await.ok()?;
-        page.changes.first()?.moved.as_ref()?;
-
-        let rest = Undo {
-            scope: self.scope.clone(),
-            changes: Changes::Revision(Some(*undone)),
-            newer: Some(Newer::Keep),
-            unchanged_since: None,
-        };
-        let effects = rest.plan(client, invocation).await.ok()?.preview.effects;
-
-        // A key that was only deleted also leaves nothing to do, but it has not moved back.
-        let latest = client
-            .namespace(self.scope.namespace)
-            .key_history(key.clone())
-            .limit(2)
-            .await
-            .ok()?;
-        let has_moved = latest
-            .changes
-            .iter()
-            .any(|change| change.event.revision > *undone && change.moved.is_some());
-        (has_moved && changed(&effects) == 0 && effects.skipped == 0).then_some(effects)
     }
 
     /// Returns how to export the old contents of the first key that `--merge` has skipped.

@@ -6,17 +6,14 @@ use bytes::Bytes;
 use common::{
     Client,
     json::{Undone, time::date_in_seconds},
-    types::{Consistency, EventKind, UndoEffect, UndoPreview, UndoReply},
+    types::{Consistency, Revision, UndoEffect, UndoPreview, UndoReply},
 };
 use futures::StreamExt;
 
 use super::{Invocation, Scope};
 use crate::{
     operations::{
-        types::{
-            lookout::Change,
-            past::{Reader, Types},
-        },
+        types::{lookout::Change, past::Reader},
         undo::{self, changed},
     },
     output::{
@@ -60,55 +57,13 @@ pub(super) async fn note_shapes(
     }
 }
 
-/// Returns how the value changes, if the undo changes only one key. The preview also works without it.
-pub(super) async fn sample_of_revision(
-    client: &Client,
-    namespace: &str,
-    plan: &UndoReply,
-) -> Sample {
-    let key = plan.keys.iter().find(|(_, effect)| !effect.is_skip());
-    let Some((key, _)) = key.filter(|_| changed(plan) == 1) else {
-        return Sample::new();
-    };
-
-    let request = client.namespace(namespace).key_history(key.clone());
-    let page = request.revision(plan.undone).with_values().await;
-    let page = page.unwrap_or_default();
-
-    // A transaction may have changed the key more than once, so take its last and its first change. The page starts
-    // with the newest one. Show no sample if changes or values are missing.
-    let (Some(last), Some(first), None) = (page.changes.first(), page.changes.last(), &page.next)
-    else {
-        return Sample::new();
-    };
-    if last.lacks_value || first.lacks_previous {
-        return Sample::new();
-    }
-
-    let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
-    let before = first.event.previous.as_ref().map(|it| &it.value[..]);
-    // A history shows a collection as an empty value, so a diff to an empty value could be wrong.
-    if before.is_some_and(<[u8]>::is_empty) {
-        return Sample::new();
-    }
-
-    // The undo runs backwards: its old type is the one after the revision, and its new type the one before.
-    let mut reader = Reader::new(client, namespace, Consistency::Linearizable);
-    let types = Types {
-        old: reader.change(last, None).await.new,
-        new: reader.change(first, None).await.old,
-    };
-
-    let mut lines = shortened(diff::lines(now, before), PREVIEW_LINES);
-    lines.extend(types.change().as_deref().map(diff::note));
-    Sample::from([(key.clone(), lines)])
-}
-
-/// Returns how an undo of several revisions changes its first keys. The preview also works without it.
-pub(super) async fn sample_of_moment(
+/// Returns how an undo changes its first keys: from the later of two states back to the earlier one. The preview also
+/// works without it.
+pub(super) async fn sample(
     client: &Client,
     scope: &Scope<'_>,
     plan: &UndoReply,
+    (from, to): (Revision, Revision),
 ) -> Sample {
     let shown: Vec<&Bytes> = first_keys(plan).map(|(key, _)| key).collect();
     let limit = if shown.len() == 1 {
@@ -116,16 +71,11 @@ pub(super) async fn sample_of_moment(
     } else {
         SAMPLE
     };
-    let listed = scope.target.revisions.first();
-    let from = listed.map_or(plan.undone, |first| first.start() - 1);
     let request = client
         .namespace(scope.namespace)
         .diff_of(scope.target.clone(), from);
     // Skipped keys may lie between those that are shown.
-    let request = request
-        .to(plan.revision)
-        .with_values()
-        .limit(4 * SAMPLE as u32);
+    let request = request.to(to).with_values().limit(4 * SAMPLE as u32);
     let differences = request
         .differences()
         .take_until(tokio::time::sleep(SAMPLE_TIME))

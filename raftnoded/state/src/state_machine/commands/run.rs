@@ -359,7 +359,7 @@ pub(crate) fn without_large_values(command: &Command, outcome: &Outcome) -> Opti
         return None;
     };
     let results = ran.results.as_ref()?;
-    let may_take = matches!(command, Command::Run(run) if run.all_or_none) && !command.only_reads();
+    let may_take = command.as_run().is_some_and(|run| run.all_or_none) && !command.only_reads();
     let read_bytes = |result: &StepResult| {
         let is_found = matches!(result, StepResult::Found(_));
         match matches!(result, StepResult::Entry(_)) || (is_found && !may_take) {
