@@ -19,17 +19,29 @@ impl Namespace {
     /// Lists the changes of the keys with a prefix, newest first. Await it for one page, or call
     /// [`changes`](HistoryRequest::changes) for a stream over all pages.
     pub fn history(&self, prefix: impl Into<Bytes>) -> HistoryRequest {
-        HistoryRequest::new(self, WatchTarget::Prefix(prefix.into()))
+        self.history_of(WatchTarget::Prefix(prefix.into()))
     }
 
     /// Lists the selected changes. See [`history`](Self::history).
     pub fn history_of(&self, target: impl Into<ChangeSelection>) -> HistoryRequest {
-        HistoryRequest::new(self, target)
+        HistoryRequest {
+            client: self.client.clone(),
+            query: ListChanges {
+                namespace: self.name.clone(),
+                target: target.into(),
+                revision: None,
+                only_deleted: false,
+                with_values: false,
+                limit: 0,
+                page: None,
+            },
+            consistency: Consistency::Linearizable,
+        }
     }
 
     /// Lists the changes of one key. See [`history`](Self::history).
     pub fn key_history(&self, key: impl Into<Bytes>) -> HistoryRequest {
-        HistoryRequest::new(self, WatchTarget::Key(key.into()))
+        self.history_of(WatchTarget::Key(key.into()))
     }
 
     /// Describes the history. Returns `None` if it is off.
@@ -144,22 +156,6 @@ pub struct HistoryRequest {
 }
 
 impl HistoryRequest {
-    fn new(space: &Namespace, target: impl Into<ChangeSelection>) -> Self {
-        Self {
-            client: space.client.clone(),
-            query: ListChanges {
-                namespace: space.name.clone(),
-                target: target.into(),
-                revision: None,
-                only_deleted: false,
-                with_values: false,
-                limit: 0,
-                page: None,
-            },
-            consistency: Consistency::Linearizable,
-        }
-    }
-
     /// Includes the new and the previous values.
     pub fn with_values(mut self) -> Self {
         self.query.with_values = true;

@@ -101,45 +101,43 @@ impl Args {
 enum Command {
     /// Erase the past values of a key, or a whole history
     #[command(after_help = PURGE)]
-    Purge {
-        /// Namespace
-        #[arg(value_name = "NS")]
-        namespace: String,
-        /// Erase the past values of this key
-        #[arg(value_parser = bytes(), required_unless_present_any = ["all", "wait"])]
-        key: Option<Bytes>,
-        /// Erase the whole history
-        #[arg(long, conflicts_with = "key")]
-        all: bool,
-        /// Wait until all erased values have left the files of every member
-        #[arg(long)]
-        wait: bool,
-    },
+    Purge(PurgeArgs),
+}
+
+#[derive(clap::Args, Debug)]
+struct PurgeArgs {
+    /// Namespace
+    #[arg(value_name = "NS")]
+    namespace: String,
+    /// Erase the past values of this key
+    #[arg(value_parser = bytes(), required_unless_present_any = ["all", "wait"])]
+    key: Option<Bytes>,
+    /// Erase the whole history
+    #[arg(long, conflicts_with = "key")]
+    all: bool,
+    /// Wait until all erased values have left the files of every member
+    #[arg(long)]
+    wait: bool,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let Some(Command::Purge {
-        namespace,
-        key,
-        all,
-        wait,
-    }) = &args.command
-    else {
+    let Some(Command::Purge(args)) = &args.command else {
         let namespace = args.namespace.as_deref().unwrap_or_default();
         return list(args, namespace, invocation).await;
     };
+    let (namespace, key) = (&args.namespace, args.key.as_ref());
     let space = invocation.connect().await?.namespace(namespace);
-    let revision = if key.is_some() || *all {
-        let purged = purge(&space, namespace, key.as_ref(), invocation).await;
-        let revision = purged.map_err(|failure| if_deleted(failure, namespace, *wait))?;
-        if *wait {
+    let revision = if key.is_some() || args.all {
+        let purged = purge(&space, namespace, key, invocation).await;
+        let revision = purged.map_err(|failure| if_deleted(failure, namespace, args.wait))?;
+        if args.wait {
             erase_files(&space, namespace, Some(revision), invocation).await?;
         }
         revision
     } else {
         erase_files(&space, namespace, None, invocation).await?
     };
-    report(namespace, key.as_ref(), revision, *wait, invocation)?;
+    report(args, revision, invocation)?;
 
     let client = invocation.client();
     if !client.is_allowed(Sender::may_back_up).await {
@@ -394,13 +392,8 @@ async fn erase_files(
     })
 }
 
-fn report(
-    namespace: &str,
-    key: Option<&Bytes>,
-    revision: Revision,
-    is_erased: bool,
-    invocation: &Invocation,
-) -> Result<(), Failure> {
+fn report(args: &PurgeArgs, revision: Revision, invocation: &Invocation) -> Result<(), Failure> {
+    let (namespace, key) = (args.namespace.as_str(), args.key.as_ref());
     let output = &invocation.output;
     let record = Record::new()
         .json("namespace", namespace)
@@ -408,7 +401,7 @@ fn report(
         .field("revision", Value::Id(revision));
     output.done_as(&record, format!("purged  revision {revision}"))?;
     output.flush()?;
-    let files = match is_erased {
+    let files = match args.wait {
         true => "erased values have left the files of every member, but not earlier backups".into(),
         false => hint![
             "old bytes remain in the members' files until you run ",

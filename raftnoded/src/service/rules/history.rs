@@ -59,6 +59,10 @@ fn each_prefix(selection: &ChangeSelection, check: impl Fn(KeyRange<'_>) -> Chec
         .try_for_each(check)
 }
 
+fn footprint_of<'a>(namespace: &'a str, selection: &'a ChangeSelection) -> Footprint<'a> {
+    Footprint::key(namespace, selection.keys.prefix())
+}
+
 impl CommandPayload for Undo {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |undo, _| check_selection(&undo.namespace, &undo.target).map(|()| 0),
@@ -67,12 +71,7 @@ impl CommandPayload for Undo {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |undo| {
-            Label::write(
-                "undo",
-                Footprint::key(&undo.namespace, undo.target.keys.prefix()),
-            )
-        },
+        activity: |undo| Label::write("undo", footprint_of(&undo.namespace, &undo.target)),
     };
 }
 
@@ -86,12 +85,7 @@ impl CommandPayload for Revert {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |revert| {
-            Label::write(
-                "undo",
-                Footprint::key(&revert.namespace, revert.target.keys.prefix()),
-            )
-        },
+        activity: |revert| Label::write("undo", footprint_of(&revert.namespace, &revert.target)),
     };
 }
 
@@ -240,11 +234,11 @@ impl QueryPayload for HistoryQuery {
             let footprint = match history {
                 Self::At(_, query) => of_query(query).activity().footprint,
                 Self::Scrub(scrub) => scrub.activity().footprint,
-                Self::Changes(list) => Footprint::key(&list.namespace, list.target.keys.prefix()),
+                Self::Changes(list) => footprint_of(&list.namespace, &list.target),
                 Self::PlanUndo(undo) => undo.activity().footprint,
                 Self::PreviewUndo(undo) => undo.activity().footprint,
                 Self::PreviewDelete(preview) => previewed(preview).activity().footprint,
-                Self::Diff(diff) => Footprint::key(&diff.namespace, diff.target.keys.prefix()),
+                Self::Diff(diff) => footprint_of(&diff.namespace, &diff.target),
                 Self::FindJob(find) => Footprint::key(&find.namespace, &find.prefix),
                 Self::JobOutcome(_) | Self::Describe(_) => Footprint::Cluster,
             };

@@ -268,9 +268,7 @@ impl<'a> Search<'a> {
 
     /// Moves the search past an event, and keeps the event if the watcher needs it.
     fn take(&mut self, event: &Event) {
-        if event.revision > self.current.revision {
-            self.current = Cursor::at(event.revision);
-        }
+        self.skip_to(event.revision);
         if !self.selection.includes(event) {
             return;
         }

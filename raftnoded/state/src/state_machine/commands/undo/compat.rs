@@ -10,6 +10,7 @@ use common::{
 };
 use raftnoded_base::limits::LEVEL1_UNDO_KEY_BYTES;
 
+use super::scope::not_found;
 use crate::state_machine::commands::delete;
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;
@@ -89,12 +90,7 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
     }
 
     let Some(head) = last else {
-        let revision = undo.revision;
-        return Err(Error::ChangeNotFound {
-            namespace,
-            revision,
-        }
-        .into());
+        return Err(not_found(log, undo.revision));
     };
 
     let undone = head.revision;
@@ -181,13 +177,7 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
     // The revision may have renamed the lost key, or moved its elements. Another key then has the only copy, so refuse
     // an undo that overwrites any key.
     if let Some((key, revision)) = lost.filter(|_| overwrites) {
-        let namespace = undo.namespace.clone();
-        return Err(Error::ValueNotKept {
-            namespace,
-            key,
-            revision,
-        }
-        .into());
+        return Err(log.not_kept(&key, revision));
     }
 
     Ok(plan)

@@ -18,7 +18,7 @@ use common::{
 use raftnoded_base::engine::EngineError;
 
 use super::tally::Plan;
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, STOP, Visited};
+use crate::state_machine::derived::history::log::{Change, Log, Replaced, STOP, Visited, stop_if};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::user::KeyRights;
@@ -122,11 +122,7 @@ impl Search<'_> {
         }
 
         let is_last = self.find_departure(change)? || self.find_loss(change)?;
-        if is_last && self.is_for_key() {
-            STOP
-        } else {
-            CONTINUE
-        }
+        stop_if(is_last && self.is_for_key())
     }
 
     fn is_for_key(&self) -> bool {

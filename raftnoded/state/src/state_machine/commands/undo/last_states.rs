@@ -10,7 +10,7 @@ use raftnoded_base::engine::EngineError;
 
 use super::scope::{self, KeyHash, Role, Scope};
 use crate::state_machine::derived::history::log::{
-    CONTINUE, Change, ChangePosition, Log, Replaced, STOP,
+    CONTINUE, Change, ChangePosition, Log, Replaced,
 };
 use crate::state_machine::layout::{entry, keys::Key};
 
@@ -28,11 +28,8 @@ impl LastStates {
 
         // Find the first delete of each collection that the same revision has written.
         let mut deletes = BTreeMap::new();
-        log.after(before, |change| {
+        log.between(before, before + 1, |change| {
             let head = change.head;
-            if head.revision > before + 1 {
-                return STOP;
-            }
             if head.gives_parts && head.old_revision > before && scope.selected.has_key(change.key)
             {
                 let delete = (change.place, Role::First);
@@ -46,11 +43,8 @@ impl LastStates {
 
         // A key that had a value before, or an earlier collection that was deleted as a whole, gets that back instead.
         let mut replaced = Replaced::new(log.space.id);
-        log.after(before, |change| {
+        log.between(before, before + 1, |change| {
             let head = change.head;
-            if head.revision > before + 1 {
-                return STOP;
-            }
             if let Some(old) = change.old
                 && head.old_revision <= before
                 && !head.is_expiry()

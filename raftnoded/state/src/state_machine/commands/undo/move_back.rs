@@ -14,7 +14,7 @@ use super::{
 };
 use crate::state_machine::commands::{large_change::postpone, moves};
 use crate::state_machine::context::{Context, lookup};
-use crate::state_machine::derived::history::log::{self, CONTINUE, ChangePosition, Log, Old, STOP};
+use crate::state_machine::derived::history::log::{self, CONTINUE, ChangePosition, Log, Old};
 use crate::state_machine::derived::{class::Class, quota::Quotas};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
@@ -122,10 +122,7 @@ pub(super) fn overwritten(
 
     // The revision may have moved several keys to this name, and only the last is still there.
     let mut old = None;
-    log.after(revision - 1, |change| {
-        if change.head.revision > revision {
-            return STOP;
-        }
+    log.between(revision - 1, revision, |change| {
         if change.key == name.key && change.link.is_some_and(|link| link.is_arrival) {
             old = change.old;
         }
@@ -288,15 +285,11 @@ fn revision_for(store: &Store<'_>, name: &KeyName, index: u64) -> Result<Option<
         return Ok(None);
     };
 
-    Ok(
-        match store
-            .locks
-            .holder_of(&Key::Entry(space.id, &name.key).encode())
-        {
-            Some(holder) => (holder.revision == store.index).then_some(holder.revision),
-            None => Some(index),
-        },
-    )
+    let place = Key::Entry(space.id, &name.key).encode();
+    Ok(match store.locks.holder_of(&place) {
+        Some(holder) => (holder.revision == store.index).then_some(holder.revision),
+        None => Some(index),
+    })
 }
 
 fn at_revision<T>(

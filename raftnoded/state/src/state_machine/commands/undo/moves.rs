@@ -27,7 +27,7 @@ use super::{
     trails::{self, Trail},
 };
 use crate::state_machine::context::Context;
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, STOP};
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, stop_if};
 use crate::state_machine::derived::history::recorder;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::large_change::{Piece, Reversal};
@@ -183,11 +183,7 @@ impl MovePlanner<'_> {
                 }
                 Decision::Ignore => {}
             }
-            if trails.peek().is_some() {
-                CONTINUE
-            } else {
-                STOP
-            }
+            stop_if(trails.peek().is_none())
         })?;
 
         moves.pieces = pieces.finish();
@@ -322,11 +318,9 @@ impl MovePlanner<'_> {
                 tally.plan.needs.copied += past.stored.len() as u64;
                 bytes += past.stored.len() as u64;
             }
-            bytes += if found.head.version > 1 {
-                SEARCH_BYTES
-            } else {
-                0
-            };
+            if found.head.version > 1 {
+                bytes += SEARCH_BYTES;
+            }
 
             let effect = overwritten.map_or(UndoEffect::Delete, |_| UndoEffect::Revert);
             match current.namespace == own {

@@ -10,7 +10,7 @@ use super::scope::Scope;
 use crate::state_machine::commands::collections::merge;
 use crate::state_machine::context::{Context, lookup};
 use crate::state_machine::derived::history::kept::{self, Kept};
-use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, STOP};
+use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, stop_if};
 use crate::state_machine::derived::history::rebuilt;
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
@@ -31,11 +31,8 @@ pub(super) fn may_have_moved_elements(
 ) -> Result<bool, EngineError> {
     let (selected, reader) = (&scope.selected, log.reader);
     let (mut replaced, mut has_source) = (Replaced::new(log.space.id), false);
-    log.after(selected.before(), |change| {
+    log.between(selected.before(), selected.last(), |change| {
         let (head, revision) = (change.head, change.head.revision);
-        if revision > selected.last() {
-            return STOP;
-        }
 
         // The undo takes a key back to before its first change, so only that one counts. A draft has only copies.
         let is_covered = scope.covers(head.old_revision) && selected.has_key(change.key);
@@ -52,7 +49,7 @@ pub(super) fn may_have_moved_elements(
             let kept = log.history.kept.find(reader, revision, old)?;
             has_source = kept.is_none_or(|it| *it.entry != *old);
         }
-        if has_source { STOP } else { CONTINUE }
+        stop_if(has_source)
     })?;
     Ok(has_source)
 }
@@ -89,10 +86,7 @@ impl Removers {
 
     fn of(log: &Log<'_>, revision: u64) -> Result<Self, EngineError> {
         let (mut keys, mut replaced) = (BTreeMap::new(), Replaced::new(log.space.id));
-        log.after(revision - 1, |change| {
-            if change.head.revision > revision {
-                return STOP;
-            }
+        log.between(revision - 1, revision, |change| {
             if let Some(old) = change.old
                 && let place = Key::Entry(log.space.id, change.key)
                 && let Some(id) = entry::parts_id(place, replaced.read(log.reader, old)?)?

@@ -11,9 +11,7 @@ use super::parts;
 use crate::state_machine::commands::{delete, large_change::postpone};
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::kept::Kept;
-use crate::state_machine::derived::history::log::{
-    self, CONTINUE, Change, ChangePosition, Log, STOP,
-};
+use crate::state_machine::derived::history::log::{self, Change, ChangePosition, Log, stop_if};
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -120,11 +118,7 @@ pub(super) fn visit(
             span.count = span.count.saturating_sub(1);
             spans.next_if(|span| span.count == 0);
         }
-        if spans.peek().is_some() {
-            CONTINUE
-        } else {
-            STOP
-        }
+        stop_if(spans.peek().is_none())
     })
 }
 

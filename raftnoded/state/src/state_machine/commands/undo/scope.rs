@@ -167,11 +167,9 @@ impl<'a> Scope<'a> {
             let is_newer = keeps_newer && !is_in_scope && !change.head.is_expiry();
             if (is_newer || change.old.is_none()) && selected.has_key(change.key) {
                 let mark = marks.entry(hash(change.key)).or_default();
-                mark.newer = if is_newer {
-                    change.head.revision
-                } else {
-                    mark.newer
-                };
+                if is_newer {
+                    mark.newer = change.head.revision;
+                }
             }
             CONTINUE
         })?;

@@ -104,8 +104,8 @@ pub(super) struct Tally {
     pub new_keys: Option<u64>,
     /// The keys and the bytes that move back to each other namespace.
     elsewhere: BTreeMap<String, (u64, u64)>,
-    /// The names in other namespaces that a key leaves: those that get an older entry back, and those that do not.
-    left_elsewhere: (u64, u64),
+    /// The number of names in other namespaces that a key leaves, and that get no older entry back.
+    deleted_elsewhere: u64,
 }
 
 impl Tally {
@@ -148,14 +148,13 @@ impl Tally {
     pub(super) fn count_elsewhere(&mut self, namespace: &str, size: u64) {
         let (keys, bytes) = self.elsewhere.entry(namespace.to_owned()).or_default();
         (*keys, *bytes) = (*keys + 1, *bytes + size);
+        self.plan.needs.keys += 1;
     }
 
     /// Counts the effect on a name in another namespace that a key leaves.
     pub(super) fn count_left_elsewhere(&mut self, effect: UndoEffect) {
-        match effect == UndoEffect::Delete {
-            true => self.left_elsewhere.1 += 1,
-            false => self.left_elsewhere.0 += 1,
-        }
+        self.plan.needs.keys += 1;
+        self.deleted_elsewhere += u64::from(effect == UndoEffect::Delete);
     }
 
     /// Adds a note, unless the preview has enough of its kind.
@@ -182,16 +181,10 @@ impl Tally {
                 return Err(scope::not_found(log, Some(scope.named)));
             }
             // Half of a rename or a move would be worse than none of it.
-            if let Some((key, revision)) = self.lost.clone()
+            if let Some((key, revision)) = &self.lost
                 && (self.overwrites || self.plan.spares_parts)
             {
-                let namespace = (*name).to_owned();
-                return Err(Error::ValueNotKept {
-                    namespace,
-                    key,
-                    revision,
-                }
-                .into());
+                return Err(log.not_kept(key, *revision));
             }
         }
 
@@ -245,10 +238,7 @@ impl Tally {
         plan.preview.authors = authors.into_iter().map(named).collect();
 
         // The names in other namespaces count, too, although the reply cannot list them.
-        let (refilled, emptied) = self.left_elsewhere;
-        plan.needs.keys +=
-            self.elsewhere.values().map(|(keys, _)| keys).sum::<u64>() + refilled + emptied;
-        plan.needs.deleted += emptied;
+        plan.needs.deleted += self.deleted_elsewhere;
 
         let reply = &mut plan.preview.effects;
         (reply.undone, reply.revision) = (scope.named, log.newest);

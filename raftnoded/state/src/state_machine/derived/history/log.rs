@@ -51,7 +51,7 @@ const GIVES_PARTS: u8 = 32;
 /// A change that [keeps the expiry](Head::keeps_expiry) of its key adds this.
 const KEEPS_EXPIRY: u8 = 64;
 
-/// The stored fields of a [`Head`], in their order.
+/// The stored fields of a [`Head`], in their order, and then the length of the key.
 type StoredHead = (u64, u64, u64, u8, u64, usize, usize);
 
 /// The other name in a move.
@@ -99,7 +99,6 @@ pub(crate) struct Head {
     pub old_revision: u64,
     /// The size of the replaced entry, or 0 if there was none.
     pub old_length: usize,
-    pub key_length: usize,
     /// Whether it has deleted or overwritten a collection that an undo may want back. The mark stays when the history
     /// drops the elements, and tells such a delete from a queue that has drained.
     pub gives_parts: bool,
@@ -132,7 +131,7 @@ impl Head {
             self.kind as u8 | side | parts | expiry,
             self.old_revision,
             self.old_length,
-            self.key_length,
+            key.len(),
         );
         postcard::serialize_with_flavor(&stored, Appender(changes)).expect(FITS);
         changes.extend_from_slice(key);
@@ -162,7 +161,6 @@ fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
         kind: *KINDS.get(usize::from(number ^ side ^ mark))?,
         old_revision,
         old_length,
-        key_length,
         gives_parts: mark & GIVES_PARTS != 0,
         keeps_expiry: mark & KEEPS_EXPIRY != 0,
     };
@@ -437,6 +435,15 @@ impl<'a> Log<'a> {
         })
     }
 
+    /// Returns the error for contents that a revision has written to a key, and that the history lacks.
+    pub(crate) fn not_kept(&self, key: &[u8], revision: u64) -> StoreError {
+        StoreError::from(Error::ValueNotKept {
+            namespace: self.name.to_owned(),
+            key: key.to_vec().into(),
+            revision,
+        })
+    }
+
     /// Fails unless the state after a revision can be read.
     pub(crate) fn check_state(&self, revision: u64) -> Result<(), StoreError> {
         let mut breaks = self.history.breaks.iter();
@@ -486,6 +493,19 @@ impl<'a> Log<'a> {
         })
     }
 
+    /// Visits the changes after the revision `before`, up to and including those of `last`, oldest first.
+    pub(crate) fn between(
+        &self,
+        before: u64,
+        last: u64,
+        mut visit: impl FnMut(&Change<'_>) -> Visited,
+    ) -> Result<(), EngineError> {
+        self.after(before, |change| match change.head.revision > last {
+            true => STOP,
+            false => visit(change),
+        })
+    }
+
     /// Visits the changes above the floor from a chunk on: the later ones, or the earlier ones if `reverse`.
     pub(crate) fn visit(
         &self,
@@ -521,3 +541,8 @@ pub(crate) type Visited = Result<ControlFlow<()>, EngineError>;
 pub(crate) const CONTINUE: Visited = Ok(ControlFlow::Continue(()));
 
 pub(crate) const STOP: Visited = Ok(ControlFlow::Break(()));
+
+/// Stops a scan if it is done, and continues it otherwise.
+pub(crate) fn stop_if(is_done: bool) -> Visited {
+    if is_done { STOP } else { CONTINUE }
+}

@@ -125,7 +125,6 @@ impl Waiting {
             kind: self.kind,
             old_revision,
             old_length: old.map_or(0, <[u8]>::len),
-            key_length: self.key().len(),
             gives_parts: self.gives_parts,
             keeps_expiry: self.keeps_expiry,
         })
@@ -138,6 +137,7 @@ pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
 }
 
 /// A history that the batch uses.
+#[derive(Default)]
 struct Open {
     history: HistoryRecord,
     /// The first record of the last chunk. It is empty unless that chunk is in memory.
@@ -260,11 +260,7 @@ impl Recorder {
             btree_map::Entry::Vacant(new) => {
                 new.insert(history::find(batch, id)?.map(|history| Open {
                     history,
-                    changes: Vec::new(),
-                    replaced: Vec::new(),
-                    is_changed: false,
-                    last_revision: 0,
-                    last_revision_bytes: 0,
+                    ..Open::default()
                 }))
             }
         };
@@ -292,7 +288,7 @@ impl Recorder {
                     "a rollback would lose the changes of earlier entries"
                 );
                 open.write_chunk(batch, id);
-                batch.put(Key::History(id).encode(), open.history.encode());
+                limits::store(batch, id, &open.history);
             }
         }
     }

@@ -37,7 +37,7 @@ use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
 use crate::state_machine::derived::history::{
     self,
-    log::{CONTINUE, Change, ChangePosition, Head, Log, Old, STOP},
+    log::{CONTINUE, Change, ChangePosition, Head, Log, Old, STOP, stop_if},
 };
 use crate::state_machine::layout::{
     entry::Found,
@@ -125,11 +125,7 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
             waiting.insert(&reached.key, number);
         }
 
-        if waiting.is_empty() && ahead.peek().is_none() {
-            STOP
-        } else {
-            CONTINUE
-        }
+        stop_if(waiting.is_empty() && ahead.peek().is_none())
     })?;
 
     // A change that still waits has written the current entry, and gets `None`.
@@ -338,7 +334,7 @@ pub fn events(
                 cursors.push(current);
             }
         }
-        if is_complete { CONTINUE } else { STOP }
+        stop_if(!is_complete)
     })?;
 
     find_written(&log, &mut page.picked)?;
@@ -453,7 +449,7 @@ fn pick_newest(
         if is_wanted {
             is_complete = page.add(log.name, change, limit);
         }
-        if is_complete { CONTINUE } else { STOP }
+        stop_if(!is_complete)
     })?;
     Ok((page.picked, is_complete))
 }

@@ -24,7 +24,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
-    Error,
     protocol::TypedPage,
     types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks},
 };
@@ -33,7 +32,7 @@ use raftnoded_base::limits::MAX_PAGE;
 
 use super::{filter, kv};
 use crate::state_machine::context::{bits, locks::require_unlocked};
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
+use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, STOP, stop_if};
 use crate::state_machine::layout::entry::{Found, not_a_filter};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
@@ -52,7 +51,8 @@ impl<'a> Past<'a> {
     /// Finds a past state of a namespace. `now_ms` is today's date.
     ///
     /// # Errors
-    /// [`Error::NoHistory`], [`Error::RevisionUnavailable`], or the namespace does not exist.
+    /// [`Error::NoHistory`](common::Error::NoHistory), [`Error::RevisionUnavailable`](common::Error::RevisionUnavailable),
+    /// or the namespace does not exist.
     pub fn new(
         view: &'a dyn Reader,
         namespace: &'a str,
@@ -91,7 +91,7 @@ impl<'a> Past<'a> {
         let mut result = Ok(());
         self.log.after(self.revision, |_| {
             result = visit();
-            if result.is_ok() { CONTINUE } else { STOP }
+            stop_if(result.is_err())
         })?;
         result
     }
@@ -103,13 +103,6 @@ impl<'a> Past<'a> {
 
     fn place<'k>(&self, key: &'k [u8]) -> Key<'k> {
         Key::Entry(self.log.space.id, key)
-    }
-
-    /// Returns the entry that a later change replaced, if it is part of this state.
-    fn replaced_by(&self, change: &Change<'_>) -> Option<Old> {
-        change
-            .old
-            .filter(|_| change.head.old_revision <= self.revision)
     }
 
     /// Whether a current entry is part of this state.
@@ -168,11 +161,7 @@ impl<'a> Past<'a> {
 
     fn not_kept(&self, key: &[u8], stored: &[u8]) -> StoreError {
         match record::decode_entry(self.place(key), stored) {
-            Ok((head, _)) => StoreError::from(Error::ValueNotKept {
-                namespace: self.log.name.to_owned(),
-                key: Bytes::copy_from_slice(key),
-                revision: head.revision,
-            }),
+            Ok((head, _)) => self.log.not_kept(key, head.revision),
             Err(error) => error.into(),
         }
     }
@@ -182,7 +171,7 @@ impl<'a> Past<'a> {
         Ok(self.find(key)?.map(|(stored, _)| stored))
     }
 
-    /// Fails with [`Error::ValueNotKept`] if a record of this state lacks its value.
+    /// Fails with [`Error::ValueNotKept`](common::Error::ValueNotKept) if a record of this state lacks its value.
     pub(crate) fn require_value(&self, key: &[u8], stored: &[u8]) -> Result<(), StoreError> {
         match record::is_brief(stored) {
             true => Err(self.not_kept(key, stored)),
@@ -203,7 +192,7 @@ impl<'a> Past<'a> {
     /// Returns an entry, with its TTL from `now` on.
     ///
     /// # Errors
-    /// [`Error::ValueNotKept`], or the key is a Bloom filter or a collection.
+    /// [`Error::ValueNotKept`](common::Error::ValueNotKept), or the key is a Bloom filter or a collection.
     pub fn get(&self, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
         let Some(stored) = self.record(&get.key)? else {
             return Ok(None);
@@ -216,7 +205,7 @@ impl<'a> Past<'a> {
     /// Returns blocks of a Bloom filter that has not changed since, except by a delete or an overwrite.
     ///
     /// # Errors
-    /// [`Error::ValueNotKept`], or the key is no Bloom filter.
+    /// [`Error::ValueNotKept`](common::Error::ValueNotKept), or the key is no Bloom filter.
     pub fn read_blocks(
         &self,
         read: &ReadBlocks,
@@ -231,7 +220,7 @@ impl<'a> Past<'a> {
     /// Returns a page of a collection that has not changed since, except by a delete or an overwrite.
     ///
     /// # Errors
-    /// [`Error::ValueNotKept`], or the token is from another collection.
+    /// [`Error::ValueNotKept`](common::Error::ValueNotKept), or the token is from another collection.
     pub fn read_collection(
         &self,
         key: &Bytes,
@@ -276,7 +265,7 @@ impl<'a> Past<'a> {
     /// Returns a page, like [`kv::list_typed`].
     ///
     /// # Errors
-    /// [`Error::ValueNotKept`], or the token is from another listing.
+    /// [`Error::ValueNotKept`](common::Error::ValueNotKept), or the token is from another listing.
     pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<TypedPage, StoreError> {
         // One more than fits, to learn whether a page follows.
         let most = kv::page_limit(list.limit, MAX_PAGE) + 1;
@@ -332,12 +321,11 @@ impl<'a> Past<'a> {
     ) -> Result<Vec<(Vec<u8>, Old)>, EngineError> {
         let mut first = BTreeMap::<Vec<u8>, Old>::new();
         self.log.after(self.revision, |change| {
-            let Some(old) = self.replaced_by(change) else {
+            // The entry that a later change replaced is part of this state, unless it was written later, too.
+            let is_wanted = change.head.old_revision <= self.revision && range.contains(change.key);
+            let Some(old) = change.old.filter(|_| is_wanted) else {
                 return CONTINUE;
             };
-            if !range.contains(change.key) {
-                return CONTINUE;
-            }
             if first.len() >= most {
                 let last = if reverse {
                     first.first_entry()

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use common::types::{ChangeSelection, Rejection, is_draft};
 use raftnoded_base::engine::EngineError;
 
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, STOP};
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log};
 use crate::state_machine::layout::user;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
@@ -66,7 +66,7 @@ impl<'a> Selected<'a> {
         }
 
         let (mut own, mut is_adjacent) = (Vec::<RangeInclusive<u64>>::new(), false);
-        log.after(self.before(), |change| {
+        log.between(self.before(), self.last(), |change| {
             let revision = change.head.revision;
             let is_own = self.has_revision(revision) && self.user == Some(change.head.user);
             match own.last_mut() {
@@ -74,11 +74,7 @@ impl<'a> Selected<'a> {
                 _ => own.extend(is_own.then_some(revision..=revision)),
             }
             is_adjacent = is_own;
-            if revision > self.last() {
-                STOP
-            } else {
-                CONTINUE
-            }
+            CONTINUE
         })?;
 
         self.revisions = own;

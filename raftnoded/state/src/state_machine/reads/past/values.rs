@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use raftnoded_base::engine::{EngineError, Reader, Slice};
 use raftnoded_base::limits::MAX_BITMAP_READ;
 
-use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
+use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, stop_if};
 use crate::state_machine::derived::history::moves::Private;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::{entry::Found, record};
@@ -88,7 +88,7 @@ impl<'a> Values<'a> {
                 // Another undo may have moved the value again, so the target may be a reference, too.
                 values.want(change.key, old)?;
             }
-            if values.missing == 0 { STOP } else { CONTINUE }
+            stop_if(values.missing == 0)
         })?;
         Ok(values)
     }
