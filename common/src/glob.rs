@@ -78,6 +78,10 @@ pub fn of_prefix(prefix: &[u8]) -> Vec<u8> {
         pattern.extend(b"*?[\\".contains(byte).then_some(b'\\'));
         pattern.push(*byte);
     }
-    pattern.push(b'*');
+    pattern.extend(if prefix.contains(&b'*') {
+        &b"**"[..]
+    } else {
+        b"*"
+    });
     pattern
 }

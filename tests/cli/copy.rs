@@ -149,17 +149,11 @@ async fn an_interrupted_move_can_be_undone() {
     let (_, printed) = stderr.trim().split_once(": raftctl ").expect("undo");
     let undo = |line: &str| raftctl.run(&Vec::from_iter(line.split(' ').chain(["--yes"])));
 
-    // The printed rollback fails after a later write. Without its guard, it moves that write back, too.
-    direct.put("new", key(0), "newer").await.expect("put");
-    assert_eq!(undo(printed).code, 4, "{stderr}");
-    let (unguarded, _) = printed.split_once(" --unless").expect("guard");
-    assert_eq!(undo(unguarded).code, 0, "{stderr}");
-    assert_eq!(
-        value(&client, "default", &key(0)).await.as_deref(),
-        Some("newer")
-    );
+    // The printed undo takes back all that has moved, and leaves a later write alone.
+    direct.put("new", "later", "stays").await.expect("put");
+    assert_eq!(undo(printed).code, 0, "{stderr}");
     assert_eq!(count(&client, "default").await, KEYS);
-    assert_eq!(count(&client, "new").await, 0);
+    assert_eq!(count(&client, "new").await, 1);
 }
 
 #[tokio::test]

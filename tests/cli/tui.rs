@@ -411,8 +411,9 @@ async fn a_namespace_goes_back_to_a_moment_and_its_past_is_erased() {
             .value
     };
     let good = config.put("color", "white").await.expect("a put").revision;
+    config.put("color", "green").await.expect("a put");
     let puts =
-        ["red", "green", "blue"].map(|value| Operation::Put(Put::new("config", "color", value)));
+        ["red", "black", "blue"].map(|value| Operation::Put(Put::new("config", "color", value)));
     let txn = Txn {
         then: puts.into(),
         ..Txn::default()
@@ -436,7 +437,7 @@ async fn a_namespace_goes_back_to_a_moment_and_its_past_is_erased() {
     screen.expect("- white");
     screen.expect("+ green");
     screen.press("b\r\r");
-    screen.expect("Discards 4 changes");
+    screen.expect("Discards 5 changes");
     screen.expect("+ white");
     config.put("later", "v").await.expect("a put");
     screen.press("\t\r");

@@ -190,11 +190,11 @@ async fn the_advice_gets_a_state_from_a_backup() {
 async fn a_large_import_offers_its_undo_without_a_dry_run() {
     let (_cluster, raftctl, _) = single().await;
     let said = import(&raftctl, "default", &lines("k", 100_001, "v")).stderr;
-    has(&said, "try: raftctl undo default --prefix k --to ");
+    has(&said, "try: raftctl undo default --prefix k --revision ");
 }
 
 #[tokio::test]
-async fn an_import_counts_the_changes_of_other_clients() {
+async fn the_undo_of_an_import_leaves_out_what_others_write_meanwhile() {
     let (_cluster, raftctl, direct) = single().await;
     let mut command = raftctl.command();
     command.args(["import", "default", "--format", "jsonl", "--batch", "10"]);
@@ -215,10 +215,10 @@ async fn an_import_counts_the_changes_of_other_clients() {
     put(&direct, "kept", "v").await;
     drop(input);
     let said = child.wait_with_output().expect("exit").stderr;
-    has(
-        &String::from_utf8_lossy(&said),
-        "to revert this and 1 change of other clients: ",
-    );
+    let said = String::from_utf8_lossy(&said);
+    let (_, printed) = said.trim().split_once(": raftctl ").expect("undo");
+    done(&raftctl, &format!("{printed} --yes"));
+    run(&raftctl, "count default").prints("1\n");
 }
 
 #[tokio::test]

@@ -183,6 +183,27 @@ async fn only_an_undo_that_names_a_redis_lock_frees_it_or_gives_it_back() {
 }
 
 #[tokio::test]
+async fn a_rollback_spares_a_lock_without_a_ttl_but_restores_flushed_data() {
+    let (cluster, raftctl, _direct) = single().await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    assert_eq!(
+        redis.run("SETNX released ann; SETNX user:1 ann; SETNX user:2 bob"),
+        "1; 1; 1"
+    );
+    let before = latest(&raftctl, "user:2");
+    assert_eq!(
+        redis.run("DEL released; FLUSHDB; SETNX held bob"),
+        "1; OK; 1"
+    );
+
+    succeeds(&raftctl, &format!("undo default --to {before} --yes"));
+    assert_eq!(
+        redis.run("MGET released held user:1 user:2"),
+        "[nil bob ann bob]"
+    );
+}
+
+#[tokio::test]
 async fn a_merge_brings_back_a_list_that_ltrim_has_emptied() {
     let (cluster, raftctl, _direct) = single().await;
     let mut redis = resp::Client::connect(cluster.address(0));
@@ -226,7 +247,9 @@ async fn a_merge_leaves_out_a_member_that_was_removed_since() {
         redis.run("SADD s a b c; DEL s; SADD s b d; SREM s b"),
         "3; 1; 2; 1"
     );
-    succeeds(&raftctl, "undo default s --merge --yes");
+    let told = said(&succeeds(&raftctl, "undo default s --merge --yes"));
+    has(&told, "without the members that clients have removed");
+    assert!(!told.contains("to bring back"), "{told}");
     assert_eq!(redis.run("SMISMEMBER s a b c d"), "[1 0 1 1]");
 }
 
@@ -368,6 +391,20 @@ async fn an_undo_for_a_user_reverts_only_the_actions_of_that_user() {
             run(&admin, &format!("get {over} {key}")).prints(value);
         }
     }
+
+    // With `--keep-newer`, a moment only brings back what the user has deleted.
+    let good = write(&ada, "put http e old");
+    for line in ["put http a ada", "del http b"] {
+        write(&ada, line);
+    }
+    write(&bob, "del http c");
+    succeeds(
+        &admin,
+        &format!("undo http --user ada --to {good} --keep-newer --yes"),
+    );
+    run(&admin, "get http a").prints("ada");
+    run(&admin, "get http b").prints("bob");
+    assert_ne!(run(&admin, "get http c").code, 0);
 }
 
 #[tokio::test]

@@ -35,6 +35,9 @@ impl ChangeSelection {
     /// Selects the changes of the keys that match one of some patterns, or of all keys if there is none.
     ///
     /// `*` stands for any bytes, including `/`. `?` stands for one byte, and `[a-z]` for one of a set.
+    ///
+    /// A final `/*` after another `*` stands for one name. So `/registry/*/shop/*` has only the keys whose last folder
+    /// is `shop`. A final `/**` also has those further down.
     pub fn matching<G: Into<Bytes>>(globs: impl IntoIterator<Item = G>) -> Self {
         let globs: Vec<Bytes> = globs.into_iter().map(Into::into).collect();
         let starts = globs.iter().map(|pattern| glob::prefix(pattern));
@@ -77,8 +80,20 @@ impl ChangeSelection {
 
     /// Returns whether the changes of a key may be selected.
     pub fn has_key(&self, key: &[u8]) -> bool {
-        let mut unlimited = usize::MAX;
-        let matches = |pattern: &Bytes| glob::matches(pattern, key, &mut unlimited) == Some(true);
+        let matches = |pattern: &Bytes| {
+            let (pattern, key) = match pattern.strip_suffix(b"/*") {
+                Some(start) if start.contains(&b'*') => {
+                    let folder = key
+                        .iter()
+                        .rposition(|byte| *byte == b'/')
+                        .map_or(0, |at| at + 1);
+                    (&pattern[..=start.len()], &key[..folder])
+                }
+                _ => (&pattern[..], key),
+            };
+            let mut unlimited = usize::MAX;
+            glob::matches(pattern, key, &mut unlimited) == Some(true)
+        };
         self.keys.includes(key) && (self.globs.is_empty() || self.globs.iter().any(matches))
     }
 
@@ -201,6 +216,15 @@ mod tests {
         assert!(selection.prefixes().eq([&b"app/a/"[..], b"app/b"]));
         assert!(selection.has_key(b"app/a/x/y") && selection.has_key(b"app/b1"));
         assert!(!selection.has_key(b"app/b12") && !selection.has_key(b"app/c"));
+    }
+
+    #[test]
+    fn a_folder_at_any_depth_is_the_last_one_of_a_key() {
+        let selection = ChangeSelection::matching(["/registry/*/shop/*"]);
+        assert!(selection.has_key(b"/registry/services/specs/shop/web"));
+        assert!(selection.has_key(b"/registry/example.com/shop/shop/web"));
+        assert!(!selection.has_key(b"/registry/example.com/shop/other/web"));
+        assert!(ChangeSelection::matching(["*/shop/**"]).has_key(b"a/shop/other/web"));
     }
 
     #[test]

@@ -27,7 +27,7 @@ pub(super) struct SelectionArgs {
     /// Only keys with this prefix
     #[arg(long, conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
     prefix: Option<Bytes>,
-    /// Only keys that match this pattern, such as 'app/*/db'; * also matches /; may be repeated
+    /// Only keys that match this pattern, such as 'app/*/db'; may be repeated
     #[arg(long, value_name = "PATTERN", conflicts_with_all = ["key", "prefix"], value_parser = bytes())]
     glob: Vec<Bytes>,
     /// Only the changes of this user

@@ -196,7 +196,7 @@ async fn mset_stores_all_keys_or_none() {
 }
 
 /// The keys are too many for one page, or their values are too large.
-async fn pipelined_msets_keep_their_order_and_share_log_entries() {
+async fn pipelined_msets_keep_their_order_and_each_has_a_revision() {
     let cluster = Cluster::single(&[]).await;
     let mut client = Client::connect(cluster.address(0));
     let before = cluster.status(0).await.expect("status").last_log;
@@ -208,10 +208,10 @@ async fn pipelined_msets_keep_their_order_and_share_log_entries() {
     assert!(replies[500].starts_with("-ERR"), "{}", replies[500]);
     assert_eq!(replies[501..], ["500", "OK", "0"]);
     let entries = cluster.status(0).await.expect("status").last_log - before;
-    assert!(entries < 50, "{entries}");
+    assert!((501..510).contains(&entries), "{entries}");
 }
 
-simulated!(pipelined_msets_keep_their_order_and_share_log_entries);
+simulated!(pipelined_msets_keep_their_order_and_each_has_a_revision);
 
 #[tokio::test]
 async fn mget_never_shows_a_part_of_mset() {

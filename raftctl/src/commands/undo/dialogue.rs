@@ -185,10 +185,7 @@ impl Undo<'_> {
         self.changes = plan.changes;
 
         // The later actions of a user are not in the preview, so the undo lists the revisions that are.
-        if self.changes.moment().is_some()
-            && self.scope.target.user.is_some()
-            && changed(effects) > 0
-        {
+        if self.is_of_user() && changed(effects) > 0 {
             self.scope.target.revisions = vec![effects.undone + 1..=effects.revision];
             self.changes = Changes::Listed;
         }
@@ -271,14 +268,7 @@ impl Undo<'_> {
         }
 
         // A key that the undo has restored is no counter that it has left low.
-        let is_restored = |key: &Bytes| {
-            reply
-                .keys
-                .iter()
-                .any(|(own, effect)| own == key && !effect.is_skip())
-        };
-        let is_fall =
-            |note: &UndoNote| matches!(note, UndoNote::Fallen { key, .. } if !is_restored(key));
+        let is_fall = |note: &UndoNote| matches!(note, UndoNote::Fallen { key, .. } if !notes::is_restored(key, reply));
         notes.retain(|note| !matches!(note, UndoNote::Fallen { .. }));
 
         // A key may have been written between the preview and the undo.

@@ -30,7 +30,7 @@ use crate::{
         folder::{self, Takes},
     },
     operations::undo::{Changes, Plan, changed},
-    output::{Failure, command, hint, text::counted},
+    output::{Failure, command, hint},
     waiting::large,
 };
 
@@ -178,6 +178,11 @@ impl Undo<'_> {
         self.changes.moment().is_some() && self.newer.is_none() && self.scope.target.user.is_none()
     }
 
+    /// Returns whether it reverts all actions of a user after a moment.
+    fn is_of_user(&self) -> bool {
+        self.changes.moment().is_some() && self.newer.is_none() && !self.is_rollback()
+    }
+
     async fn plan(&self, client: &Client, invocation: &Invocation) -> Result<Plan, Error> {
         let plan = async |client: Client| Plan::read(self.request(&client), self.changes).await;
         invocation.scan(client, "checking the undo", plan).await
@@ -207,15 +212,15 @@ impl Undo<'_> {
                     invocation.program(),
                     newer::flag(self.newer.unwrap_or(Newer::Merge)),
                 );
-                let mut hint = "choose one:".to_owned();
-                for (revision, length) in candidates {
-                    let command = self.scope.command(
-                        program,
-                        "undo",
-                        &format!("--revision {revision} {flag}"),
-                    );
-                    hint += &format!("\n  {command}  # {}", counted(*length, "element"));
-                }
+                let kept = candidates.iter().filter(|(_, length)| *length > 0);
+                let commands = String::from_iter(kept.map(|(revision, _)| {
+                    let options = format!("--revision {revision} {flag}");
+                    format!("\n  {}", self.scope.command(program, "undo", &options))
+                }));
+                let hint = match commands.is_empty() {
+                    true => "only a backup has those elements".to_owned(),
+                    false => format!("choose the loss that you mean:{commands}"),
+                };
                 Err(Failure::Api(error.clone()).with_other_hint(hint))
             }
             (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),

@@ -79,9 +79,12 @@ impl Undo<'_> {
         let restored = match keep.await {
             Ok((0, _)) => 0,
             Ok((keys, command)) => {
-                let keys_text = counted(keys, "key");
+                let (verb, keys_text) = (
+                    changes.moment().map_or("reverts", |_| "brings back"),
+                    counted(keys, "key"),
+                );
                 hint += &format!(
-                    "\nthis reverts {keys_text}, and leaves the newer ones alone:\n  {command}"
+                    "\nthis {verb} {keys_text}, and leaves the newer ones alone:\n  {command}"
                 );
                 keys
             }
@@ -129,7 +132,7 @@ impl Undo<'_> {
             remark = self.way_to_merge(client, invocation).await;
         }
         if remark.is_none() {
-            remark = self.ways_to_collection(notes, invocation);
+            remark = self.ways_to_collection(reply, notes, invocation);
         }
         if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, notes, invocation)) {
             invocation.output.remark(&remark);
@@ -182,9 +185,18 @@ impl Undo<'_> {
     }
 
     /// Returns how to bring back each loss of the first collection that this undo skips.
-    fn ways_to_collection(&self, notes: &[UndoNote], invocation: &Invocation) -> Option<String> {
+    fn ways_to_collection(
+        &self,
+        reply: &UndoReply,
+        notes: &[UndoNote],
+        invocation: &Invocation,
+    ) -> Option<String> {
         let losses = notes.iter().filter_map(|note| match note {
-            UndoNote::Deleted { key, revision, .. } => Some((key, revision)),
+            UndoNote::Deleted { key, revision, .. }
+                if *revision != reply.undone || !notes::is_restored(key, reply) =>
+            {
+                Some((key, revision))
+            }
             _ => None,
         });
         let (first, _) = losses.clone().next()?;

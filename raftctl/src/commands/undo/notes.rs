@@ -62,11 +62,31 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
             .filter(|(key, _)| last.is_some_and(|last| **key > last)),
     );
 
+    // The notes name only the largest deleted collections, so the history may keep others, too.
+    let may_be_kept = notes
+        .iter()
+        .filter(|note| matches!(note, UndoNote::Deleted { .. }))
+        .count()
+        > 1;
+
     for (key, effect) in &skipped {
+        if *effect == UndoEffect::SkipNewer && is_restored(key, reply) {
+            output::warning(&format!(
+                "key {} comes back without the members that clients have removed since",
+                quote(key)
+            ));
+            continue;
+        }
+
         // A key that has changed again is skipped for that reason, unless there is nothing left to restore.
         let is_newer = *effect == UndoEffect::SkipNewer && !is_dropped(key, notes);
         let noted = noted_reason(namespace, key, notes).filter(|_| !is_newer);
-        let reason = noted.as_deref().unwrap_or(reason_of(*effect));
+        let reason = noted.as_deref().unwrap_or(match effect {
+            UndoEffect::SkipNotKept if may_be_kept => {
+                "this undo cannot restore it, but the undo of only that key with --merge may"
+            }
+            _ => reason_of(*effect),
+        });
         output::warning(&format!("key {} is skipped: {reason}", quote(key)));
     }
 
@@ -81,6 +101,14 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
         )),
         _ => output::warning(&format!("{} skipped", counted(left, "more key"))),
     }
+}
+
+/// Returns whether an undo has changed a key, as far as its reply tells.
+pub(super) fn is_restored(key: &[u8], reply: &UndoReply) -> bool {
+    reply
+        .keys
+        .iter()
+        .any(|(own, effect)| own == key && !effect.is_skip())
 }
 
 /// Returns whether a note says that the history has dropped the collection of a key.

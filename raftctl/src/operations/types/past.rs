@@ -205,8 +205,12 @@ impl Types {
             change.lacks_value && added.is_none(),
         ) {
             (true, true) => Some("neither value is kept: they were purged, or belong to a sketch"),
-            (true, false) => Some("the previous value is not kept: it was purged, or is a sketch"),
-            (false, true) => Some("the new value is not kept: it was purged, or is a sketch"),
+            (true, false) => Some(
+                "the previous value is not kept: it was purged, is a sketch, or has moved out of your reach",
+            ),
+            (false, true) => Some(
+                "the new value is not kept: it was purged, is a sketch, or has moved out of your reach",
+            ),
             (false, false) => None,
         };
 

@@ -68,6 +68,7 @@ pub(crate) fn act(
     steps: &[Step],
     mode: Mode,
 ) -> Result<Vec<StepResult>, StoreError> {
+    store.origin = Origin::Step;
     let mut joiner = Joiner::default();
     let is_whole = mode == Mode::Atomic && store.has(Feature::NetEffects);
     let results = take_all(store, steps, mode, |store, steps, results| {
@@ -393,7 +394,7 @@ fn apply_effects(store: &mut Store<'_>, effects: &Effects) -> Result<Bytes, Stor
     let taken = net::deferring_quotas(store, |store| {
         steps.try_for_each(|step| take(store, &step).map(drop))
     });
-    store.origin = Origin::Command;
+    store.origin = Origin::Step;
     taken?;
 
     script::change_texts(store, &effects.texts)?;

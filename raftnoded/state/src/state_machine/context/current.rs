@@ -17,6 +17,8 @@ use crate::state_machine::layout::user::Author;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
     Command,
+    /// A command of a Redis client. Those have no leases, so some take their locks even without a TTL.
+    Step,
     /// Its conditions protect an import or a copy, so it claims nothing.
     Transaction,
     Script,

@@ -308,7 +308,7 @@ fn next_head(
         life,
         sketch: content.parts_size(),
         value_type: content.value_type().filter(|_| cx.has(Feature::ValueTypes)),
-        is_claimed: matches!(content, Content::Value(_)) && is_claim(cx, put, live),
+        is_claimed: matches!(content, Content::Value(_)) && is_claim(cx, put, life, live),
     }
 }
 
@@ -316,15 +316,18 @@ fn next_head(
 ///
 /// Only an unconditional overwrite ends a claim, because no holder of a lock writes without a check.
 #[inline]
-fn is_claim(cx: &Context<'_>, put: &Put, live: Option<&Found>) -> bool {
-    let is_checked = match cx.origin {
-        Origin::Command => put.condition.is_some(),
-        Origin::Transaction => false,
-        Origin::Script => true,
-    };
-    let claims = match live {
-        Some(live) => live.head.is_claimed && (is_checked || put.lifetime == Lifetime::Keep),
-        None => is_checked,
+fn is_claim(cx: &Context<'_>, put: &Put, life: Life, live: Option<&Found>) -> bool {
+    let (is_conditional, expires) = (put.condition.is_some(), life != Life::Forever);
+    let claims = match (cx.origin, live) {
+        (Origin::Command, None) => is_conditional && expires,
+        (Origin::Step, None) => is_conditional,
+        (Origin::Script, None) => is_conditional || expires,
+        (Origin::Transaction, None) => false,
+        (origin, Some(live)) => {
+            let is_checked =
+                origin == Origin::Script || (is_conditional && origin != Origin::Transaction);
+            live.head.is_claimed && (is_checked || put.lifetime == Lifetime::Keep)
+        }
     };
     claims && put.value.len() <= MAX_LOCK_VALUE_BYTES && cx.has(Feature::Claims)
 }

@@ -60,7 +60,7 @@ use crate::state_machine::context::Context;
 use crate::state_machine::derived::class::is_contender;
 use crate::state_machine::derived::history::{
     kept::Kept,
-    log::{Change, Log, Replaced},
+    log::{Change, Log, Replaced, stop_if},
     moves::Private,
     recorder,
 };
@@ -363,7 +363,7 @@ impl Planner<'_> {
             true => self.effect_on_newer(key, before, current)?,
             false => self.effect(key, before, current)?,
         };
-        let effect = self.unless_withheld(key, before, current, effect)?;
+        let effect = self.unless_withheld(change, before, current, effect)?;
         let effect = moves.map_or(effect, |(moves, name)| {
             self.with_moves(moves, name, before, effect)
         });
@@ -398,9 +398,14 @@ impl Planner<'_> {
         // workers may have taken since, and the members that clients have removed.
         let may_be_in_use = is_newer || self.only_adds();
         let is_beside = self.newer.is_some() && effect != UndoEffect::Revert;
-        let leaves_out = kept.as_ref().is_some_and(|kept| {
-            (kept.is_unmerged && may_be_in_use) || (is_beside && !kept.removed.is_empty())
-        });
+        let lacks_members = is_beside && kept.as_ref().is_some_and(|kept| !kept.removed.is_empty());
+        let leaves_out =
+            lacks_members || (may_be_in_use && kept.as_ref().is_some_and(|kept| kept.is_unmerged));
+
+        // The key comes back only in part, so it also counts as skipped.
+        if lacks_members {
+            self.tally.count(key, UndoEffect::SkipNewer);
+        }
 
         // Tell the piece how to revert the change. The first arm that matches decides.
         let reversal = match new_life {
@@ -416,10 +421,26 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Returns whether an entry counts as a lock even without a TTL. It could as well be data, so only a rollback
+    /// spares it: any other undo names the action that it reverts.
+    fn may_be_lock(&self, head: EntryHead) -> bool {
+        head.is_claimed && self.is_to_moment() && !self.names_key
+    }
+
+    /// Returns whether a change is the only one of its revision.
+    fn is_alone(&self, change: &Change<'_>) -> Result<bool, EngineError> {
+        let (revision, mut has_others) = (change.head.revision, false);
+        self.log.between(revision - 1, revision, |other| {
+            has_others = other.place != change.place;
+            stop_if(has_others)
+        })?;
+        Ok(!has_others)
+    }
+
     /// Returns a skip instead of an effect that would give the key what it must not get.
     fn unless_withheld(
         &self,
-        key: &[u8],
+        change: &Change<'_>,
         before: Before<'_>,
         current: Option<&Found>,
         effect: Option<UndoEffect>,
@@ -430,8 +451,16 @@ impl Planner<'_> {
 
         Ok(match before {
             // Even the absence of an effect would tell the user that a guess of the value is right.
-            Before::Entry(head, _) if self.private.hides(key, head.revision) => {
+            Before::Entry(head, _) if self.private.hides(change.key, head.revision) => {
                 Some(UndoEffect::SkipMoved)
+            }
+            // A holder releases its lock alone. A mistake, such as a flush, takes further keys.
+            Before::Entry(head, _)
+                if effect == Some(UndoEffect::Recreate)
+                    && self.may_be_lock(head)
+                    && self.is_alone(change)? =>
+            {
+                Some(UndoEffect::SkipLock)
             }
             Before::Parts(_, kept)
                 if adds_parts && !parts::respects_removals(self.log, kept, current.is_none())? =>
@@ -791,7 +820,8 @@ impl Planner<'_> {
         // Neither does an undo touch a lock without a lease, unless the user names its key.
         let is_timed_lock = |head: EntryHead| head.is_timed_lock() && !self.names_key;
         let was_timed_lock = matches!(before, Before::Entry(head, _) if is_timed_lock(head));
-        let has_timed_lock = current.is_some_and(|current| is_timed_lock(current.head));
+        let has_lock = current
+            .is_some_and(|current| is_timed_lock(current.head) || self.may_be_lock(current.head));
 
         // Decide whether the former state can come back. The first arm that matches decides, so a new reason to skip
         // belongs before the last two.
@@ -826,7 +856,7 @@ impl Planner<'_> {
                 self.tally.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
             }
-            Some(current) if has_timed_lock || is_lock(current.head.life) => UndoEffect::SkipLock,
+            Some(current) if has_lock || is_lock(current.head.life) => UndoEffect::SkipLock,
             _ => effect,
         }))
     }

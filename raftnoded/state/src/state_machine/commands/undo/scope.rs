@@ -85,7 +85,10 @@ impl<'a> Scope<'a> {
             }
             Reverted::After(moment) | Reverted::AfterBeside(moment, _) => {
                 let revision = revision_at(log, moment, state.date)?;
-                let kind = match revert.target.has_all_changes() {
+                // With a rule for newer keys, a moment only brings back what is missing, whoever has deleted that.
+                let only_adds =
+                    revert.changes.newer().is_some() && revert.target.revisions.is_empty();
+                let kind = match only_adds || revert.target.has_all_changes() {
                     true => Kind::Rollback,
                     false => Kind::Actions,
                 };
