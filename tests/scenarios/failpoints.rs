@@ -124,6 +124,10 @@ pub(crate) async fn leave_behind(run: &mut Run, index: usize) {
     )
     .await;
     run.kill(index).await;
+
+    // The member has received further entries meanwhile, but none that the leader lacks.
+    let leader = run.cluster.leader().await;
+    let before = run.cluster.status(leader).await.expect("status").last_log;
     let writing = ballast(client(run).await);
     wait_for("the other members purge their logs", async || {
         for other in run.cluster.running() {
