@@ -204,6 +204,63 @@ async fn a_rollback_spares_a_lock_without_a_ttl_but_restores_flushed_data() {
 }
 
 #[tokio::test]
+async fn a_moved_lock_does_not_move_back_unless_it_is_named() {
+    let (cluster, raftctl, _direct) = single().await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    assert_eq!(
+        redis.run("SET app:lock ann NX PX 3600000; SET app:pool 10"),
+        "OK; OK"
+    );
+    let moved = write(&raftctl, "mv default --prefix app: old:");
+
+    succeeds(
+        &raftctl,
+        &format!("undo default --prefix old: --revision {moved} --yes"),
+    );
+    assert_eq!(redis.run("MGET app:lock app:pool old:lock"), "[nil 10 ann]");
+    succeeds(&raftctl, "undo default old:lock --yes");
+    assert_eq!(redis.run("GET app:lock"), "ann");
+}
+
+#[tokio::test]
+async fn a_merge_does_not_mix_a_queue_with_the_one_that_has_overwritten_it() {
+    let (cluster, raftctl, _direct) = single().await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    assert_eq!(redis.run("RPUSH stage t; RPUSH prod p"), "1; 1");
+    let copied = write(&raftctl, "cp default stage prod --on-conflict overwrite");
+    assert_eq!(redis.run("RPUSH prod new"), "2");
+
+    let undone = run(
+        &raftctl,
+        &format!("undo default --revision {copied} --merge --yes"),
+    );
+    assert_eq!(undone.code, 4, "{}", said(&undone));
+    assert_eq!(redis.run("LRANGE prod 0 -1"), "[t new]");
+}
+
+#[tokio::test]
+async fn a_purge_follows_a_move_only_into_namespaces_that_its_user_manages() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let admin = cluster.raftctl(0);
+    for line in [
+        "put shop token a",
+        "mv shop token vault token",
+        "del vault token",
+    ] {
+        write(&admin, line);
+    }
+
+    let tenant = user(&admin, "tenant manage:shop");
+    succeeds(&tenant, "history purge shop token --yes");
+    has(
+        &succeeds(&admin, "undo vault token --dry-run").text(),
+        "recreate",
+    );
+    succeeds(&admin, "history purge shop token --yes");
+    assert_eq!(run(&admin, "undo vault token --dry-run").code, 4);
+}
+
+#[tokio::test]
 async fn a_merge_brings_back_a_list_that_ltrim_has_emptied() {
     let (cluster, raftctl, _direct) = single().await;
     let mut redis = resp::Client::connect(cluster.address(0));

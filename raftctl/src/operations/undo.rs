@@ -145,7 +145,7 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
             let reason = match obstacle {
                 MoveObstacle::Forbidden => "you may not write that name",
                 MoveObstacle::Taken => "that name has another value now",
-                MoveObstacle::Leased => "it has a lease",
+                MoveObstacle::Leased => "it has a lease, or is a lock",
                 MoveObstacle::Namespace => "that namespace is gone, or cannot store it",
                 _ => "one of the two names has changed since",
             };

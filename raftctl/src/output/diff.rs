@@ -109,7 +109,7 @@ pub(crate) fn entries(old: Option<&DiffEntry>, new: Option<&DiffEntry>) -> Vec<L
     let side = |kind, entry: Option<&DiffEntry>| match entry {
         Some(entry) if entry.lacks_value => vec![Line::new(
             kind,
-            "(a collection, a sketch or a purged value)",
+            "(a collection, a sketch, or a value that was purged or has moved out of your reach)",
         )],
         entry => whole(kind, entry.map(|it| &it.value[..])),
     };

@@ -93,7 +93,7 @@ impl Undo<'_> {
     fn actions(&self) -> String {
         let user = self.scope.target.user.as_ref();
         let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
-        format!("revisions {}{user}", self.scope.revisions())
+        format!("the actions{user} in revisions {}", self.scope.revisions())
     }
 
     /// Returns the clause for the question.

@@ -126,8 +126,9 @@ impl Args {
 
     /// Rejects what an empty variable makes of a command. A script must not revert the writes of other clients.
     fn check(&self, scope: &Scope<'_>, is_confirmed: bool) -> Result<(), Failure> {
-        let (named, target) = (self.selection.name(), &scope.target);
-        let is_narrowed = !target.globs.is_empty() || !target.has_all_changes();
+        let target = &scope.target;
+        let named = self.selection.name().or(target.globs.iter().min());
+
         let (message, hint) = match (self.to, self.selection.sole_revision()) {
             _ if !is_confirmed => return Ok(()),
             (Some(Moment::Revision(0)), _) => (
@@ -138,7 +139,7 @@ impl Args {
                 "--yes needs a key or prefix that is not empty",
                 "without a key and --prefix, --to covers the whole namespace".into(),
             ),
-            (None, None) if named.map_or(!is_narrowed, Bytes::is_empty) => (
+            (None, None) if named.map_or(target.has_all_changes(), Bytes::is_empty) => (
                 "--yes needs a key, a revision, or a prefix that is not empty",
                 "--dry-run shows the latest revision".into(),
             ),

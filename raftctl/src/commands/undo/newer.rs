@@ -131,12 +131,16 @@ impl Undo<'_> {
         if remark.is_none() && reply.skipped > 0 {
             remark = self.way_to_merge(client, invocation).await;
         }
-        if remark.is_none() {
-            remark = self.ways_to_collection(reply, notes, invocation);
+        let mut remarks = Vec::from_iter(remark);
+        if remarks.is_empty() {
+            remarks = self.ways_to_collection(notes, client, invocation).await;
         }
-        if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, notes, invocation)) {
-            invocation.output.remark(&remark);
+        if remarks.is_empty() {
+            remarks.extend(self.way_to_unmerged(reply, notes, invocation));
         }
+        remarks
+            .iter()
+            .for_each(|remark| invocation.output.remark(remark));
     }
 
     /// Notes how to bring back the other keys of the revision that has deleted the collection of this key.
@@ -184,38 +188,32 @@ impl Undo<'_> {
         Some(format!("to add the old elements to {merged}: {command}"))
     }
 
-    /// Returns how to bring back each loss of the first collection that this undo skips.
-    fn ways_to_collection(
+    /// Returns how to bring back each loss of a collection that this undo skips.
+    async fn ways_to_collection(
         &self,
-        reply: &UndoReply,
         notes: &[UndoNote],
+        client: &Client,
         invocation: &Invocation,
-    ) -> Option<String> {
-        let losses = notes.iter().filter_map(|note| match note {
-            UndoNote::Deleted { key, revision, .. }
-                if *revision != reply.undone || !notes::is_restored(key, reply) =>
-            {
-                Some((key, revision))
-            }
-            _ => None,
-        });
-        let (first, _) = losses.clone().next()?;
+    ) -> Vec<String> {
+        let mut ways = Vec::new();
+        for note in notes {
+            let UndoNote::Deleted { key, revision, .. } = note else {
+                continue;
+            };
+            let undo = Undo {
+                scope: Scope::new(self.scope.namespace, Some(key), None),
+                ..*self
+            };
 
-        let scope = Scope::new(self.scope.namespace, Some(first), None);
-        let ways = losses
-            .filter(|(key, _)| *key == first)
-            .map(|(key, revision)| {
-                let command = scope.command(
-                    invocation.program(),
-                    "undo",
-                    &format!("--revision {revision} --merge"),
-                );
-                format!(
+            let merge = (Changes::Revision(Some(*revision)), Newer::Merge);
+            if let Ok((1.., command)) = undo.alternative(merge, client, invocation).await {
+                ways.push(format!(
                     "to bring back {} from before revision {revision}: {command}",
                     quote(key)
-                )
-            });
-        Some(Vec::from_iter(ways).join("\n"))
+                ));
+            }
+        }
+        ways
     }
 
     /// Returns how to export the old contents of the first key that `--merge` has skipped.

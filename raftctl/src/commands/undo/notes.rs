@@ -59,7 +59,7 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
     skipped.extend(
         noted
             .iter()
-            .filter(|(key, _)| last.is_some_and(|last| **key > last)),
+            .filter(|(key, _)| last.is_some_and(|last| **key > last) || is_restored(key, reply)),
     );
 
     // The notes name only the largest deleted collections, so the history may keep others, too.

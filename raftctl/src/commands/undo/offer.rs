@@ -114,7 +114,7 @@ impl<'a> Written<'a> {
                 return Some(Offer::Warning(NOT_KEPT.to_owned()));
             }
             if self.keys > MAX_CHECKED {
-                let command = self.command(client, invocation).await;
+                let command = self.command("", client, invocation).await;
                 return Some(Offer::Undo(format!(
                     "to revert this{}, try: {command}",
                     self.except(0)
@@ -132,12 +132,16 @@ impl<'a> Written<'a> {
             (self.scope, preview) = (widest, Ok(whole));
         }
 
-        let command = self.command(client, invocation).await;
+        let options = match preview {
+            Err(Error::UndoConflict { .. }) => "--keep-newer",
+            _ => "",
+        };
+        let command = self.command(options, client, invocation).await;
         self.judge(preview, &command)
     }
 
     /// Returns the undo. It joins the revisions into one range, if nobody else has changed its keys between them.
-    async fn command(&self, client: &Client, invocation: &Invocation) -> String {
+    async fn command(&self, options: &str, client: &Client, invocation: &Invocation) -> String {
         let mut scope = self.scope.clone();
         if let own @ [first, .., last] = &self.scope.target.revisions[..] {
             let gaps = own
@@ -153,7 +157,7 @@ impl<'a> Written<'a> {
                 scope.target.revisions = vec![*first.start()..=*last.end()];
             }
         }
-        scope.command(invocation.program(), "undo", "")
+        scope.command(invocation.program(), "undo", options)
     }
 
     /// Returns the clause for what the undo leaves out.
@@ -188,7 +192,9 @@ impl<'a> Written<'a> {
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
             Err(Error::RevisionUnavailable { .. }) => NOT_KEPT.to_owned(),
             Err(Error::UndoConflict { later, .. }) => {
-                format!("this cannot be undone as a whole: revision {later} changed a key again")
+                format!(
+                    "this cannot be undone as a whole: revision {later} changed a key again; to revert the rest: {command}"
+                )
             }
             Err(Error::ValueNotKept { key, .. }) => {
                 format!(

@@ -204,7 +204,9 @@ impl Types {
             change.lacks_previous && removed.is_none(),
             change.lacks_value && added.is_none(),
         ) {
-            (true, true) => Some("neither value is kept: they were purged, or belong to a sketch"),
+            (true, true) => Some(
+                "neither value is kept: they were purged, belong to a sketch, or have moved out of your reach",
+            ),
             (true, false) => Some(
                 "the previous value is not kept: it was purged, is a sketch, or has moved out of your reach",
             ),

@@ -158,6 +158,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::BackupNotFound
         | ErrorCode::ScheduleNotFound
         | ErrorCode::ChangeNotFound
+        | ErrorCode::AccessNotFound
         | ErrorCode::MemberNotFound => StatusCode::NOT_FOUND,
         ErrorCode::NamespaceExists
         | ErrorCode::NamespaceNotEmpty

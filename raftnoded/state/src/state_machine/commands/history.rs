@@ -14,6 +14,7 @@ use crate::state_machine::derived::history::{
     moves::{self, Names},
 };
 use crate::state_machine::derived::{erasure, events::Purge};
+use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::layout::{feature::Feature, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -61,9 +62,15 @@ pub(crate) fn purge(store: &mut Store<'_>, purge: &PurgeHistory) -> Result<u64, 
         ],
     };
 
-    let mut spaces = BTreeMap::new();
+    // The history of another namespace is not the user's to erase, unless the user manages that, too.
+    let (rights, mut spaces) = (
+        KeyRights::new(&store.batch, store.author.user),
+        BTreeMap::new(),
+    );
     for namespace in earlier.keys().chain(later.keys()) {
-        if let Some(space) = namespace::find(&store.batch, namespace)? {
+        if let Some(space) = namespace::find(&store.batch, namespace)?
+            && (space.id == id || rights.may_manage(namespace)?)
+        {
             store.locks.require_none(space.id)?;
             spaces.insert(namespace, space.id);
         }

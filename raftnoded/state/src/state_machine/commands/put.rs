@@ -11,6 +11,7 @@ use common::{
     },
 };
 
+use crate::state_machine::context::Origin;
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::layout::entry::{self, Found};
@@ -78,7 +79,12 @@ pub(crate) fn moved(
             overwritten: &[],
             former: Fate::Kept,
         });
-    write::put(store, &put, content, Some(from.head.life))
+
+    let is_claimed = from.head.is_claimed;
+    let origin = std::mem::replace(&mut store.origin, Origin::Move { is_claimed });
+    let reply = write::put(store, &put, content, Some(from.head.life));
+    store.origin = origin;
+    reply
 }
 
 /// Changes the life of an entry, and nothing else. There is no event.

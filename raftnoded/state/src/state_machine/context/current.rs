@@ -22,6 +22,10 @@ pub(crate) enum Origin {
     /// Its conditions protect an import or a copy, so it claims nothing.
     Transaction,
     Script,
+    /// A key gets another name, and keeps this claim.
+    Move {
+        is_claimed: bool,
+    },
 }
 
 /// The batch, and the facts about the log entry that is being applied to it.

@@ -104,6 +104,13 @@ impl<'a> KeyRights<'a> {
         self.has(|grant| grant.lets_write(&name.namespace, &name.key))
     }
 
+    pub(crate) fn may_manage(&self, namespace: &str) -> Result<bool, EngineError> {
+        self.has(|grant| {
+            *grant == Grant::Admin
+                || matches!(grant, Grant::Manage(scope) if scope.covers(namespace, b""))
+        })
+    }
+
     /// Returns a name, unless the user may not read its key.
     pub(crate) fn shown(&self, name: KeyName) -> Result<Option<KeyName>, EngineError> {
         Ok(self.may_read(&name.namespace, &name.key)?.then_some(name))

@@ -319,6 +319,7 @@ fn next_head(
 fn is_claim(cx: &Context<'_>, put: &Put, life: Life, live: Option<&Found>) -> bool {
     let (is_conditional, expires) = (put.condition.is_some(), life != Life::Forever);
     let claims = match (cx.origin, live) {
+        (Origin::Move { is_claimed }, _) => is_claimed,
         (Origin::Command, None) => is_conditional && expires,
         (Origin::Step, None) => is_conditional,
         (Origin::Script, None) => is_conditional || expires,

@@ -133,7 +133,7 @@ pub(super) fn overwritten(
     })
 }
 
-/// Returns a replaced entry of a key, unless its contents are not kept, it has expired, or it has a lease. A collection is
+/// Returns a replaced entry of a key, unless its contents are not kept, it has expired, or it is a lock. A collection is
 /// kept by the revision that has `removed` it.
 fn restorable(
     state: &Context<'_>,
@@ -150,7 +150,8 @@ fn restorable(
 
     let has_contents = head.sketch.is_none() || kept.is_some();
     let has_ended = entry::end_of(log.reader, head.life)?.is_some_and(|end| end <= state.clock);
-    let is_restorable = has_contents && !has_ended && head.life.lease().is_none();
+    let is_lock = head.life.lease().is_some() || head.is_timed_lock();
+    let is_restorable = has_contents && !has_ended && !is_lock;
 
     Ok(is_restorable.then_some(PastEntry {
         id: log.space.id,

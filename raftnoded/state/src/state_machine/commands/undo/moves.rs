@@ -79,6 +79,8 @@ pub(super) struct MovePlanner<'a> {
     pub keeps_newer: bool,
     /// Whether the undo goes back to a moment.
     pub is_rollback: bool,
+    /// Whether the undo is for one key, which may then be a lock.
+    pub names_key: bool,
 }
 
 enum Decision {
@@ -224,6 +226,8 @@ impl MovePlanner<'_> {
         let mut discarded = None;
         let obstacle = if !trail.starts_inside && !self.rights.may_write(old)? {
             Some(MoveObstacle::Forbidden)
+        } else if found.head.is_timed_lock() && !self.names_key {
+            Some(MoveObstacle::Leased)
         } else if is_promised {
             Some(MoveObstacle::Taken)
         } else if trail.starts_inside && !trail.is_intact {

@@ -10,7 +10,7 @@ use super::scope::Scope;
 use crate::state_machine::commands::collections::merge;
 use crate::state_machine::context::{Context, lookup};
 use crate::state_machine::derived::history::kept::{self, Kept};
-use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, stop_if};
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, stop_if};
 use crate::state_machine::derived::history::rebuilt;
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
@@ -117,6 +117,20 @@ pub(super) fn mergeable(
     let both = old.zip(current.collection().copied());
     let is_newer = is_newer || current.head.revision > kept.revision;
     Ok(both.filter(|(old, newer)| is_newer && merge::is_possible(state, old, newer)))
+}
+
+/// Returns whether a key still has the collection with which a change has overwritten the kept one. A merge would keep
+/// the elements of the very action that it reverts.
+///
+/// An emptied stream has none of those, and a reverted merge has only the newer ones.
+pub(super) fn has_overwriter(change: &Change<'_>, kept: &Kept, current: Option<&Found>) -> bool {
+    let is_same = |current: &Found| {
+        let is_stream = current
+            .collection()
+            .is_some_and(|own| own.kind == CollectionKind::Stream);
+        current.head.create_revision <= kept.revision && !is_stream
+    };
+    change.head.key_exists_after() && !kept.is_unmerged && current.is_some_and(is_same)
 }
 
 /// Returns whether kept parts can come back beside later changes, without an element that a client has removed since.

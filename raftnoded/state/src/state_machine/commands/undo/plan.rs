@@ -125,6 +125,7 @@ pub(super) fn plan(
             stranded: &stranded,
             keeps_newer: newer.is_some(),
             is_rollback,
+            names_key,
         };
         let moves = move_planner.plan(&trails, piece_keys, &mut tally)?;
 
@@ -402,9 +403,8 @@ impl Planner<'_> {
         let leaves_out =
             lacks_members || (may_be_in_use && kept.as_ref().is_some_and(|kept| kept.is_unmerged));
 
-        // The key comes back only in part, so it also counts as skipped.
         if lacks_members {
-            self.tally.count(key, UndoEffect::SkipNewer);
+            self.tally.count_rest(key);
         }
 
         // Tell the piece how to revert the change. The first arm that matches decides.
@@ -463,7 +463,9 @@ impl Planner<'_> {
                 Some(UndoEffect::SkipLock)
             }
             Before::Parts(_, kept)
-                if adds_parts && !parts::respects_removals(self.log, kept, current.is_none())? =>
+                if adds_parts
+                    && (parts::has_overwriter(change, kept, current)
+                        || !parts::respects_removals(self.log, kept, current.is_none())?) =>
             {
                 Some(UndoEffect::SkipNewer)
             }

@@ -120,6 +120,16 @@ impl Tally {
         }
     }
 
+    /// Counts a key that comes back only in part as skipped, too. The reply names its effect, and a note the rest.
+    pub(super) fn count_rest(&mut self, key: &[u8]) {
+        self.plan.preview.effects.skipped += 1;
+        if self.skipped.0.len() < MAX_NOTED_SKIPS {
+            self.skipped
+                .0
+                .insert(Bytes::copy_from_slice(key), UndoEffect::SkipNewer);
+        }
+    }
+
     /// Counts a key that is skipped, and had no contents to restore.
     pub(super) fn count_new(&mut self, key: &[u8]) {
         self.count_in_reply(key, UndoEffect::SkipNewer);
