@@ -157,7 +157,7 @@ mod tests {
     fn a_value_that_is_not_kept_does_not_look_empty() {
         let mut purged = with_values(change(9), "", "new");
         purged.lacks_previous = true;
-        let expected = "The previous value is not kept: it was purged, is a sketch, or has moved out of your reach.";
+        let expected = "The previous value is not kept: it was purged, is a sketch, or has moved out of|your reach.";
         let put = diff(purged.clone(), Form::Json);
         assert_eq!(shown(&put), format!("{expected}|+ new"));
         assert_eq!(put.value(), Ok("new".into()));
