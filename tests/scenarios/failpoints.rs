@@ -125,7 +125,7 @@ pub(crate) async fn leave_behind(run: &mut Run, index: usize) {
     .await;
     run.kill(index).await;
 
-    // The member has received further entries meanwhile, but none that the leader lacks.
+    // The member's log may have grown since, but not beyond the leader's.
     let leader = run.cluster.leader().await;
     let before = run.cluster.status(leader).await.expect("status").last_log;
     let writing = ballast(client(run).await);

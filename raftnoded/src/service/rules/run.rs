@@ -58,7 +58,7 @@ impl CommandPayload for Actions {
                 return Err(invalid("the actions do not match their steps"));
             }
             if !run.compare.is_empty() || (run.all_or_none && run.has_scripts()) {
-                return Err(invalid("a transaction must be a run of its own"));
+                return Err(invalid("send a conditional or scripted transaction alone"));
             }
             (Run::RULES.limits)(run, bounds)
         },

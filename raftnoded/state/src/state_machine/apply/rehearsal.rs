@@ -419,7 +419,7 @@ fn take_all(
 
     let mut replied = 0;
     for (number, action) in actions.iter().enumerate() {
-        // The members apply each action as a log entry of its own, so do what they do between two.
+        // Each action is a separate log entry, so repeat the work that members do between entries.
         if number > 0 {
             eviction::evict_grown(scratch, false)?;
             scratch.index += 1;

@@ -43,7 +43,7 @@ pub(crate) struct Context<'a> {
     /// The leader's policy for the command.
     pub policy: Policy,
     pub author: Author,
-    /// What has asked for the current write.
+    /// The source of the current write.
     pub origin: Origin,
     /// The access revision, if it was needed.
     pub access: Option<u64>,

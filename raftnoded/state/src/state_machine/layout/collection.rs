@@ -76,7 +76,7 @@ pub struct Added {
     pub count: u64,
 }
 
-/// What a client has done at an end of a list.
+/// An operation at one end of a list.
 #[derive(Clone, Copy)]
 pub(crate) enum Use {
     Push,

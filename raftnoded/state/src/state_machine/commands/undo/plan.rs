@@ -719,8 +719,8 @@ impl Planner<'_> {
         Ok(end.is_some_and(|end| end <= self.state.clock))
     }
 
-    /// Returns whether the undo may remove the collection or Bloom filter that a key has now. It does so to bring back
-    /// what that has replaced, to revert an undo, and to revert the action that has created it.
+    /// Returns whether the undo may remove the collection or Bloom filter that a key has now. It may do so to restore
+    /// the previous contents, to revert an undo, or to revert the action that created the key.
     ///
     /// The latest action on a busy queue is often the push of a new job. Nobody means that, so it is an exception.
     fn may_remove(&mut self, current: &Found, effect: UndoEffect) -> Result<bool, EngineError> {

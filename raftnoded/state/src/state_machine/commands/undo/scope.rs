@@ -234,7 +234,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// What the scan of a scope knows of a key.
+/// The state of one key during the scan of a scope.
 #[derive(Default)]
 struct Mark {
     /// Whether it has passed a change of the key in the scope.

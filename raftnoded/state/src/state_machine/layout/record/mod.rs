@@ -74,7 +74,7 @@ pub struct EntryHead {
     pub sketch: Option<u64>,
     /// The type of the value. It is stored only together with the value.
     pub value_type: Option<ValueType>,
-    /// Whether a client has created the key on the condition that it was free, or with a script, which can check that.
+    /// Whether a client created the key as clients take a lock: only if it was absent, or in a script and with a TTL.
     /// It is stored only together with the value.
     pub is_claimed: bool,
 }
