@@ -135,7 +135,7 @@ pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
 pub use layout::proposal::{
     Action, COMMAND_VERSION, Policy, Proposal, Upkeep, continuation_of, continuations, date_of,
-    encode, level_of, stamp,
+    encode, is_continuation, level_of, stamp,
 };
 pub use layout::user::Author;
 pub use range::KeyRange;

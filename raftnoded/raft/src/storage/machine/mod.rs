@@ -434,6 +434,10 @@ impl Machine {
     }
 }
 
+fn is_continuation(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Normal(proposal) if state_machine::is_continuation(&proposal.0))
+}
+
 /// Returns whether [`apply_batch`] has given up because of its limit of work.
 fn is_interrupted(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
@@ -709,6 +713,14 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
                 bytes += size_of(&entry);
                 last = entry.log_id.index();
+
+                // A continuation stands for those before it, so they need no decoding and no reply.
+                if responders.last().is_some_and(Option::is_none)
+                    && is_continuation(&entry)
+                    && run.pop_if(|previous| is_continuation(previous)).is_some()
+                {
+                    responders.pop();
+                }
                 run.push(entry);
                 responders.push(responder);
             }

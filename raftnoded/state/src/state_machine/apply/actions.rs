@@ -9,6 +9,8 @@
 //! | 8 | continue | Deletes `b`. |
 //! | 9 | continue | Sets `c`, keeps the reply for a retry, and returns it. |
 //!
+//! A continuation also stands for those before it. So a caller that has several in a row may pass only the last one.
+//!
 //! A new leader may have only the first of these entries. Any other entry therefore ends the run, and keeps the
 //! results so far as its reply. A retry gets that reply, and its client sends the other actions again, as after any
 //! run that has ended early.
@@ -116,9 +118,11 @@ impl OpenRun {
         }
     }
 
-    /// Returns whether the entry with this index may continue the run.
-    pub(super) fn continues_at(&self, index: u64) -> bool {
-        self.next == index
+    /// Returns the index of its next entry, if the continuation at `index` is that or a later one of this run.
+    pub(super) fn next_up_to(&self, index: u64) -> Option<u64> {
+        (self.next..=self.last)
+            .contains(&index)
+            .then_some(self.next)
     }
 
     /// Returns whether its last entry was applied.

@@ -136,27 +136,36 @@ impl<'a> Applier<'a> {
                 self.perform(proposal)?
             }
         };
-        debug_assert!(
-            !self.store.batch.has_savepoint(),
-            "each savepoint ends within its log entry"
-        );
-
-        // Evict only after the command, so that no key vanishes within a transaction.
-        eviction::evict_grown(&mut self.store, reply.is_err())?;
-        self.store.end_entry()?;
+        end_entry(&mut self.store, reply.is_err())?;
         Ok(reply)
     }
 
-    /// Takes the next action of the open run. Only its last entry has its reply.
+    /// Takes the actions of the open run up to the current entry. Only its last entry has its reply.
     fn continue_run(&mut self) -> Result<Reply, EngineError> {
-        let index = self.store.index;
-        let Some(open) = self.open.as_mut().filter(|open| open.continues_at(index)) else {
+        let Self {
+            store,
+            sessions,
+            open,
+            ..
+        } = self;
+        let index = store.index;
+        let Some((next, open)) = open
+            .as_mut()
+            .and_then(|open| Some((open.next_up_to(index)?, open)))
+        else {
             // The first entry was outdated, so the leader proposes the command again.
             self.close_run()?;
             return Ok(Err(Refusal::Misplaced));
         };
 
-        open.advance(&mut self.store, &mut self.sessions)?;
+        for skipped in next..index {
+            store.index = skipped;
+            open.advance(store, sessions)?;
+            end_entry(store, false)?;
+        }
+
+        store.index = index;
+        open.advance(store, sessions)?;
         match self.open.take_if(|open| open.is_complete()) {
             Some(open) => open.close(&mut self.store, &mut self.sessions),
             None => Ok(Ok(Outcome::Done)),
@@ -313,6 +322,18 @@ impl<'a> Applier<'a> {
     pub(crate) fn store(&mut self) -> &mut Store<'a> {
         &mut self.store
     }
+}
+
+/// Completes the current log entry.
+fn end_entry(store: &mut Store<'_>, is_refused: bool) -> Result<(), EngineError> {
+    debug_assert!(
+        !store.batch.has_savepoint(),
+        "each savepoint ends within its log entry"
+    );
+
+    // Evict only after the command, so that no key vanishes within a transaction.
+    eviction::evict_grown(store, is_refused)?;
+    store.end_entry()
 }
 
 /// Returns whether a command reads histories from the batch.

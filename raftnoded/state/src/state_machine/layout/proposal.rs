@@ -222,6 +222,16 @@ pub fn continuations(encoded: &[u8]) -> usize {
     }
 }
 
+/// Returns whether an encoded entry is an [`Upkeep::Continue`].
+pub fn is_continuation(encoded: &[u8]) -> bool {
+    // Its head has one byte for each of two variants. The length spares other entries the decoding.
+    encoded.len() == FRAME + 2
+        && matches!(
+            postcard::from_bytes(&encoded[FRAME..]),
+            Ok(Head::Upkeep(Upkeep::Continue))
+        )
+}
+
 /// Returns the entry that continues an encoded one. It has the same time and date.
 pub fn continuation_of(encoded: &[u8]) -> Vec<u8> {
     let mut continuation = Upkeep::Continue.encode();
