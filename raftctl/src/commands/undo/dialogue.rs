@@ -67,8 +67,7 @@ impl Undo<'_> {
         };
 
         if is_dry_run {
-            let json = Undone::of_preview(namespace, preview);
-            let record = report::record(namespace, effects, true).with_json(&json);
+            let record = report::record(effects, &Undone::of_preview(namespace, preview));
             output.print_as(&record, || text(output.style()))?;
             output.flush()?;
         } else if !is_json {
@@ -149,12 +148,8 @@ impl Undo<'_> {
             _ => report::summary(reply, &format!("undid revision {}", reply.undone)),
         };
 
-        let namespace = self.scope.namespace;
-        let json = Undone::new(namespace, reply, false).with_notes(notes);
-        output.print_as(
-            &report::record(namespace, reply, false).with_json(&json),
-            text,
-        )?;
+        let json = Undone::new(self.scope.namespace, reply, false).with_notes(notes);
+        output.print_as(&report::record(reply, &json), text)?;
         output.flush()
     }
 

@@ -290,7 +290,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
 
     // Offer the next steps.
-    report::note_shapes(&args.namespace, &reply, &client, invocation).await;
+
     undo.offer_rest(&reply, &notes, &client, invocation).await;
     if let Some(preview) = &previewed {
         undo.offer_flush(preview, &client, invocation).await;

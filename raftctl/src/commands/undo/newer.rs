@@ -6,10 +6,10 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::Newer,
-    types::{Event, EventKind, Revision, UndoEffect, UndoNote, UndoReply},
+    types::{Event, EventKind, Revision, UndoNote, UndoReply},
 };
 
-use super::{Invocation, Scope, Undo, notes};
+use super::{Invocation, Scope, Undo};
 use crate::{
     operations::undo::{Changes, changed},
     output::{
@@ -79,10 +79,8 @@ impl Undo<'_> {
         let restored = match keep.await {
             Ok((0, _)) => 0,
             Ok((keys, command)) => {
-                let (verb, keys_text) = (
-                    changes.moment().map_or("reverts", |_| "brings back"),
-                    counted(keys, "key"),
-                );
+                let verb = changes.moment().map_or("reverts", |_| "brings back");
+                let keys_text = counted(keys, "key");
                 hint += &format!(
                     "\nthis {verb} {keys_text}, and leaves the newer ones alone:\n  {command}"
                 );
@@ -127,20 +125,17 @@ impl Undo<'_> {
             return;
         }
 
-        let mut remark = notes::way_back(self.scope.namespace, notes);
-        if remark.is_none() && reply.skipped > 0 {
-            remark = self.way_to_merge(client, invocation).await;
+        let mut remarks = Vec::new();
+        if reply.skipped > 0 {
+            remarks.extend(self.way_to_merge(client, invocation).await);
         }
-        let mut remarks = Vec::from_iter(remark);
         if remarks.is_empty() {
             remarks = self.ways_to_collection(notes, client, invocation).await;
         }
-        if remarks.is_empty() {
-            remarks.extend(self.way_to_unmerged(reply, notes, invocation));
+
+        for remark in remarks {
+            invocation.output.remark(remark);
         }
-        remarks
-            .iter()
-            .for_each(|remark| invocation.output.remark(remark));
     }
 
     /// Notes how to bring back the other keys of the revision that has deleted the collection of this key.
@@ -215,48 +210,4 @@ impl Undo<'_> {
         }
         ways
     }
-
-    /// Returns how to export the old contents of the first key that `--merge` has skipped.
-    fn way_to_unmerged(
-        &self,
-        reply: &UndoReply,
-        notes: &[UndoNote],
-        invocation: &Invocation,
-    ) -> Option<String> {
-        self.newer.filter(|it| *it == Newer::Merge)?;
-        let key = first_outdated(reply, notes).filter(|key| !notes::is_dropped(key, notes))?;
-        let before = match self.changes.moment() {
-            Some(_) => reply.undone,
-            None => reply.undone.saturating_sub(1),
-        };
-        let scope = Scope::new(self.scope.namespace, None, Some(key));
-        let export = scope.command(
-            invocation.program(),
-            "export",
-            &format!("--revision {before}"),
-        );
-        Some(format!(
-            "`raftctl undo --help` says what can be merged; to see what {} had: {export}",
-            quote(key)
-        ))
-    }
-}
-
-/// Returns the first key that is skipped because it has changed again, and is not new.
-fn first_outdated<'a>(reply: &'a UndoReply, notes: &[UndoNote]) -> Option<&'a Bytes> {
-    let has_new_keys = notes
-        .iter()
-        .any(|note| matches!(note, UndoNote::New { .. }));
-    let had_contents = |skipped: &Bytes| {
-        !has_new_keys
-            || notes
-                .iter()
-                .any(|note| matches!(note, UndoNote::Skipped { key, .. } if key == skipped))
-    };
-
-    let found = reply
-        .keys
-        .iter()
-        .find(|(key, effect)| *effect == UndoEffect::SkipNewer && had_contents(key));
-    found.map(|(key, _)| key)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::types::{MAX_NOTED_SKIPS, MoveObstacle, Moved, UndoEffect, UndoNote, UndoReply};
+use common::types::{MAX_NOTED_SKIPS, UndoEffect, UndoNote, UndoReply};
 
 use super::Invocation;
 use crate::{
@@ -72,7 +72,7 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
     for (key, effect) in &skipped {
         if *effect == UndoEffect::SkipNewer && is_restored(key, reply) {
             output::warning(&format!(
-                "key {} comes back without the members that clients have removed since",
+                "key {} comes back without the elements that clients have removed since",
                 quote(key)
             ));
             continue;
@@ -112,7 +112,7 @@ pub(super) fn is_restored(key: &[u8], reply: &UndoReply) -> bool {
 }
 
 /// Returns whether a note says that the history has dropped the collection of a key.
-pub(super) fn is_dropped(skipped: &[u8], notes: &[UndoNote]) -> bool {
+fn is_dropped(skipped: &[u8], notes: &[UndoNote]) -> bool {
     let mut notes = notes.iter();
     notes.any(|note| matches!(note, UndoNote::Dropped { key, .. } if key == skipped))
 }
@@ -150,36 +150,4 @@ pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: 
             quote(key)
         ));
     }
-}
-
-/// Returns what the user can do about the first key that cannot move back.
-pub(super) fn way_back(namespace: &str, notes: &[UndoNote]) -> Option<String> {
-    notes.iter().find_map(|note| {
-        let UndoNote::CannotMoveBack {
-            key,
-            moved,
-            obstacle,
-        } = note
-        else {
-            return None;
-        };
-
-        Some(match (obstacle, moved) {
-            (MoveObstacle::Taken, Moved::From(Some(old))) => {
-                format!(
-                    "to repeat this undo, first move {} to another name",
-                    name_in(namespace, old)
-                )
-            }
-            (MoveObstacle::Forbidden, _) => {
-                "a user who may write both names can undo the move".to_owned()
-            }
-            (_, Moved::To(Some(new))) => format!(
-                "the elements went to {}; if they are still there, `LMOVE` takes jobs back to a running queue; otherwise undo that key",
-                name_in(namespace, new)
-            ),
-            (_, Moved::To(None)) => "a user who may read the new name sees where the elements are".to_owned(),
-            _ => format!("`raftctl mv` moves {} as it is now", quote(key)),
-        })
-    })
 }

@@ -10,10 +10,10 @@ use common::{
 };
 use futures::StreamExt;
 
-use super::{Invocation, Scope};
+use super::Scope;
 use crate::{
     operations::{
-        types::{lookout::Change, past::Reader},
+        types::past::Reader,
         undo::{self, changed},
     },
     output::{
@@ -34,28 +34,6 @@ const SAMPLE_TIME: Duration = Duration::from_secs(10);
 
 /// How an undo changes the values of some keys.
 pub(super) type Sample = HashMap<Bytes, Vec<Line>>;
-
-/// Notes the maps and lists that the undo of a single key has changed.
-pub(super) async fn note_shapes(
-    namespace: &str,
-    reply: &UndoReply,
-    client: &Client,
-    invocation: &Invocation,
-) {
-    let (mut keys, mut changes) = (Vec::new(), Vec::new());
-    for (key, effect) in &reply.keys {
-        changes.push(match effect {
-            UndoEffect::Recreate => Change::Created(key.clone()),
-            UndoEffect::Delete => Change::Deleted(key.clone()),
-            _ => continue,
-        });
-        keys.push(key.clone());
-    }
-    if changed(reply) == 1 && !changes.is_empty() {
-        let lookout = invocation.look_out(client, namespace, &keys).await;
-        invocation.report(lookout, reply.revision, &changes).await;
-    }
-}
 
 /// Returns how an undo changes its first keys: from the later of two states back to the earlier one. The preview also
 /// works without it.
@@ -211,7 +189,7 @@ pub(super) fn summary(reply: &UndoReply, done: &str) -> String {
     format!("OK  {done}{counts}  revision {}\n", reply.revision)
 }
 
-pub(super) fn record(namespace: &str, reply: &UndoReply, is_dry_run: bool) -> Record {
+pub(super) fn record(reply: &UndoReply, json: &Undone<'_>) -> Record {
     Record::new()
         .field("undone", Value::Id(reply.undone))
         .field("revision", Value::Id(reply.revision))
@@ -219,7 +197,7 @@ pub(super) fn record(namespace: &str, reply: &UndoReply, is_dry_run: bool) -> Re
         .field("deleted", Value::Count(reply.deleted))
         .field("skipped", Value::Count(reply.skipped))
         .field("keys", keys(reply))
-        .with_json(&Undone::new(namespace, reply, is_dry_run))
+        .with_json(json)
 }
 
 pub(super) fn keys(reply: &UndoReply) -> Vec<Record> {
