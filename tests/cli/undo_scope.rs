@@ -305,9 +305,13 @@ async fn a_merge_leaves_out_a_member_that_was_removed_since() {
         "3; 1; 2; 1"
     );
     let told = said(&succeeds(&raftctl, "undo default s --merge --yes"));
-    has(&told, "without the members that clients have removed");
+    has(&told, "without the elements that clients have removed");
     assert!(!told.contains("to bring back"), "{told}");
     assert_eq!(redis.run("SMISMEMBER s a b c d"), "[1 0 1 1]");
+
+    redis.run("XADD x 1-0 f v; XADD x 2-0 f v; DEL x; XADD x 3-0 f v; XDEL x 1-0");
+    succeeds(&raftctl, "undo default x --merge --yes");
+    assert_eq!(redis.run("XRANGE x - +"), "[[2-0 [f v]] [3-0 [f v]]]");
 }
 
 #[tokio::test]
@@ -422,6 +426,14 @@ async fn a_pattern_restores_one_kubernetes_namespace_and_nothing_that_others_del
 }
 
 #[tokio::test]
+async fn an_empty_variable_as_the_pattern_reverts_nothing() {
+    let (_cluster, raftctl, _direct) = single().await;
+    write(&raftctl, "put default a 1");
+    assert_eq!(run(&raftctl, "undo default --glob= --yes").code, 2);
+    run(&raftctl, "get default a").prints("1");
+}
+
+#[tokio::test]
 async fn an_undo_for_a_user_reverts_only_the_actions_of_that_user() {
     let cluster = Access::Closed.start(1, &[]).await;
     let admin = cluster.raftctl(0);
@@ -448,6 +460,14 @@ async fn an_undo_for_a_user_reverts_only_the_actions_of_that_user() {
             run(&admin, &format!("get {over} {key}")).prints(value);
         }
     }
+
+    // A misspelled name must not look like a user without changes.
+    let unknown = run(&admin, "history http --user adda");
+    assert!(
+        unknown.code != 0 && unknown.stderr.contains("adda"),
+        "{}",
+        said(&unknown)
+    );
 
     // With `--keep-newer`, a moment only brings back what the user has deleted.
     let good = write(&ada, "put http e old");

@@ -202,13 +202,18 @@ impl Record {
         self.place(ORDERED, &u128::from(start).to_be_bytes())
     }
 
+    /// Returns the key of an item of a stream.
+    pub(crate) fn item(&self, id: StreamId) -> RawKey {
+        self.place(ORDERED, &u128::from(id).to_be_bytes())
+    }
+
     /// Returns the ordered record of a member of a sorted set, of an item, or of a block.
     pub(crate) fn ordered(&self, element: &Element) -> Option<(RawKey, bool)> {
         if self.kind == CollectionKind::Bitmap {
             return Some((self.block(element.block()?.0), true));
         }
         if let Element::Item(id, _) = element {
-            return Some((self.place(ORDERED, &u128::from(*id).to_be_bytes()), true));
+            return Some((self.item(*id), true));
         }
         let (name, score) = (element.name(), element.score()?);
         let is_long = name.len() > ORDERED_BYTES;

@@ -68,7 +68,7 @@ pub(crate) enum Feature {
     /// An entry notes that a client has claimed its key, so that an undo can tell a lock.
     Claims,
     /// A command that empties a collection at once deletes it. A list notes the ends at which it is used, and a history
-    /// notes the members that were removed since it took a collection. A merge relies on both.
+    /// notes the elements that were removed since it took a collection. A merge relies on both.
     ExactMerges,
     /// A purge follows a key through its moves, and no undo copies a value from behind a move that its user cannot see.
     PrivateMoves,

@@ -120,6 +120,7 @@ fn the_first_entry_tells_the_leader_which_ones_to_append() {
     let next = continuation_of(&first);
     assert_eq!(Proposal::decode(&next).unwrap(), entries[1].decoded());
     assert_eq!(continuations(&next), 0);
+    assert!(is_continuation(&next) && !is_continuation(&first));
 }
 
 #[test]
@@ -149,6 +150,24 @@ fn batches_and_snapshots_change_neither_the_state_nor_the_replies() {
             assert_eq!(apply(size, true), expected, "a snapshot every {size}");
         }
     }
+}
+
+#[test]
+fn a_continuation_stands_for_those_before_it() {
+    let entries = entries(Some(TAGS[0]));
+    let mut whole = with_session();
+    let first = whole.index + 1;
+    let replies = whole.run(&entries);
+
+    let short = with_session();
+    let mut applier = Applier::new(&**short.engine()).unwrap();
+    applier.apply(first, entries[0].decoded()).unwrap().unwrap();
+    let reply = applier.apply(first + 2, entries[2].decoded()).unwrap();
+    let writes = applier.finish(None).writes;
+    short.engine().write(writes).unwrap();
+
+    assert_eq!(reply, replies[2]);
+    assert_eq!(state_hash(&short), state_hash(&whole));
 }
 
 #[test]
@@ -255,6 +274,46 @@ fn the_jobs_of_a_queue_that_a_trim_has_emptied_come_back_ahead_of_newer_ones() {
         store.steps([push("q", producers, 4..6)]);
         let merge = revert("", Reverted::RevisionBeside(trimmed, Newer::Merge));
         assert_eq!(store.effects(Command::Revert(merge)), [UndoEffect::Merge]);
+        assert_eq!(store.jobs("q"), expected);
+        invariants::check(&**store.engine());
+    }
+}
+
+fn remove_job(job: u64, from: End, limit: u64) -> Step {
+    let value = format!("job-{job}").into();
+    mutate(
+        "q",
+        CollectionKind::List,
+        Mutation::RemoveValue { value, from, limit },
+    )
+}
+
+#[test]
+fn a_merge_leaves_out_the_jobs_that_were_cancelled_since() {
+    let unknown = Vec::from_iter((100..2500).map(|job| remove_job(job, End::Front, 1)));
+    for (removals, expected) in [
+        (vec![remove_job(1, End::Front, 1)], &[0, 2, 0, 1, 2, 2][..]),
+        (vec![remove_job(1, End::Back, 1)], &[0, 1, 2, 0, 2, 2]),
+        (vec![remove_job(2, End::Front, u64::MAX)], &[0, 1, 0, 1]),
+        // The newer list has the job, so the old one loses none.
+        (vec![remove_job(2, End::Back, 1)], &[0, 1, 2, 0, 1, 2]),
+        // Workers ask for more jobs than there are notes.
+        (
+            [&[remove_job(0, End::Front, 2)], &unknown[..]].concat(),
+            &[1, 2, 1, 2, 2],
+        ),
+    ] {
+        let mut store = at_level(LEVEL);
+        let trim = mutate("q", CollectionKind::List, Mutation::Keep(1, 0));
+        store.steps([push("q", End::Back, 0..3), push("q", End::Back, 0..3)]);
+        let trimmed = store.steps([trim]);
+        store.steps([push("q", End::Back, 2..3)]);
+        for part in removals.chunks(100) {
+            store.steps(part.to_vec());
+        }
+
+        let merge = revert("", Reverted::RevisionBeside(trimmed, Newer::Merge));
+        store.complete(Command::Revert(merge)).unwrap();
         assert_eq!(store.jobs("q"), expected);
         invariants::check(&**store.engine());
     }

@@ -12,6 +12,7 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
+use crate::state_machine::context::removals::Removal;
 use crate::state_machine::layout::collection::{self, Use};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
@@ -151,6 +152,10 @@ pub(super) fn remove(
     limit: u64,
 ) -> Result<Answer, StoreError> {
     let found = search(&list.read(), value, from, (0, limit), u64::MAX)?;
+    if let missing @ 1.. = limit - found.len() as u64 {
+        list.note_removal(Removal::Value(value.clone(), from, missing));
+    }
+
     if found.len() > 1 && found.len() as u64 == list.len() && list.may_clear() {
         list.clear()?;
     } else if let (Some(one), Some(other)) = (found.first(), found.last()) {

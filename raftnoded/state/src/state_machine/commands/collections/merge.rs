@@ -18,7 +18,8 @@ use super::{
 use crate::state_machine::context::Context;
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
-use crate::state_machine::layout::collection::{self, Added, NameHash, Record, Use};
+use crate::state_machine::context::removals::Removals;
+use crate::state_machine::layout::collection::{self, Added, Record, Use};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -100,21 +101,33 @@ pub(crate) fn merge(
     Ok(merged)
 }
 
-/// Removes members from a kept collection, by the hashes of their names. Returns the record of the others.
+/// Removes from a kept collection what clients have removed since. Returns the record of the rest.
 pub(crate) fn remove(
     store: &mut Store<'_>,
     name: (&str, &Bytes),
-    mut set: Record,
-    members: &[NameHash],
+    mut old: Record,
+    removals: &Removals,
 ) -> Result<Record, StoreError> {
-    for hash in members {
-        let place = set.place(collection::NAMED, hash);
+    for place in removals.places(&old) {
         if let Some(stored) = store.batch.get(&place)? {
-            let member = collection::decode(&place, &stored)?;
-            set = step(store, name, set, |set| set.remove(&member))?;
+            let element = collection::decode(&place, &stored)?;
+            old = step(store, name, old, |writer| writer.remove(&element))?;
         }
     }
-    Ok(set)
+
+    // A list has no gaps, so it is rewritten between its first and its last loss.
+    let gone = removals.ranks(&store.batch, &old)?;
+    let Some((&first, &last)) = gone.first().zip(gone.last()) else {
+        return Ok(old);
+    };
+    step(store, name, old, |list| {
+        let values = (first..).zip(list.read().ranked(first..last + 1)?);
+        let rest = values.filter(|(rank, _)| !gone.contains(rank));
+        list.splice(
+            first..last + 1,
+            &Vec::from_iter(rest.map(|(_, value)| value)),
+        )
+    })
 }
 
 /// Removes the newer elements from a merged list. Returns the record of the old ones.

@@ -13,6 +13,7 @@ use super::{
     writer::{Target, Writer},
 };
 use crate::state_machine::context::elements::Elements;
+use crate::state_machine::context::removals::Removal;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
@@ -108,7 +109,9 @@ pub(super) fn add_score(
 /// Removes members or fields, and returns their number.
 pub(super) fn remove(set: &mut Writer<'_, '_>, names: &[Bytes]) -> Result<u64, StoreError> {
     let before = set.len();
-    names.iter().for_each(|name| set.note_removal(name));
+    for name in names {
+        set.note_removal(Removal::Member(name.clone()));
+    }
 
     // The removal of all members at once is a delete. That of the last one is how a worker finishes its job.
     if before > 1 && names.len() as u64 >= before && set.may_clear() && has_only(set, names)? {

@@ -8,6 +8,7 @@ use common::{
 use raftnoded_base::limits::MANY_ELEMENTS;
 
 use super::{group, number, set, writer::Writer};
+use crate::state_machine::context::removals::Removal;
 use crate::state_machine::refusal::StoreError;
 
 pub(super) fn append(
@@ -96,6 +97,7 @@ pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, Store
 pub(super) fn remove(stream: &mut Writer<'_, '_>, ids: &[StreamId]) -> Result<Answer, StoreError> {
     let before = stream.len();
     for id in ids {
+        stream.note_removal(Removal::Item(*id));
         if let Some(item) = stream.read().item(*id)? {
             stream.remove(&item)?;
             let counters = stream.counters();

@@ -11,6 +11,7 @@ use raftnoded_base::engine::{RawKey, Slice};
 
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
+use crate::state_machine::context::removals::Removal;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::{self, Record, Use};
@@ -86,8 +87,8 @@ pub(crate) struct Writer<'a, 'b> {
     pub overwritten: Vec<u8>,
     /// The disposal of the previous parts of the key.
     former: Fate,
-    /// The members that a client wants gone, whether the collection has had them or not.
-    removed: Vec<Bytes>,
+    /// The elements that a client wants gone, whether the collection has had them or not.
+    removed: Vec<Removal>,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -155,16 +156,18 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
     }
 
-    /// Notes that a client wants a member gone, so that no merge brings it back.
-    pub(super) fn note_removal(&mut self, name: &Bytes) {
-        if self.record.has_names() && self.has(Feature::ExactMerges) {
-            self.removed.push(name.clone());
+    /// Notes that a client wants an element gone, so that no merge brings it back.
+    pub(super) fn note_removal(&mut self, removal: Removal) {
+        if self.has(Feature::ExactMerges) {
+            self.removed.push(removal);
         }
     }
 
     /// Removes an element that the collection has, because a client wants it gone.
     pub(super) fn discard(&mut self, element: &Element) -> Result<(), StoreError> {
-        self.note_removal(element.name());
+        if self.record.has_names() {
+            self.note_removal(Removal::Member(element.name().clone()));
+        }
         self.remove(element)
     }
 

@@ -143,15 +143,16 @@ pub(super) fn respects_removals(
     let Some(&old) = kept.read(log.reader)?.collection() else {
         return Ok(true);
     };
-    if !old.has_names() {
-        // A reverted merge has the newer items, too. Only a list knows which those are.
-        return Ok(!(kept.is_unmerged && old.kind == CollectionKind::Stream));
+    // A reverted merge has the newer items, too. Only a list knows which those are.
+    let is_stream = old.kind == CollectionKind::Stream;
+    if kept.is_unmerged && is_stream {
+        return Ok(false);
     }
 
-    let has_rest = (kept.removed.len() as u64) < old.length;
     Ok(
-        rebuilt::knows_removals(log.reader, log.history.kept.index, kept)?
-            && (has_rest || !is_missing),
+        rebuilt::is_latest(log.reader, log.history.kept.index, kept)?
+            && kept.removed.are_usable(&old)
+            && (is_stream || !is_missing || kept.count_removed(log.reader)? < old.length),
     )
 }
 
@@ -182,12 +183,13 @@ pub(super) fn restore(
         changed = Some(merge::unmerge(store, (name, key), *list, added)?);
     }
 
-    // Neither do the members that clients have removed since the delete.
-    if let Some(set) = old
+    // Neither do the elements that clients have removed since the delete.
+    if let Some(whole) = old
         .collection()
         .filter(|_| is_newer && !kept.removed.is_empty())
     {
-        changed = Some(merge::remove(store, (name, key), *set, &kept.removed)?);
+        let rest = changed.unwrap_or(*whole);
+        changed = Some(merge::remove(store, (name, key), rest, &kept.removed)?);
     }
 
     if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?

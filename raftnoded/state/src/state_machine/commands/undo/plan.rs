@@ -399,7 +399,8 @@ impl Planner<'_> {
         // workers may have taken since, and the members that clients have removed.
         let may_be_in_use = is_newer || self.only_adds();
         let is_beside = self.newer.is_some() && effect != UndoEffect::Revert;
-        let lacks_members = is_beside && kept.as_ref().is_some_and(|kept| !kept.removed.is_empty());
+        let beside = kept.as_ref().filter(|_| is_beside);
+        let lacks_members = beside.map_or(Ok(0), |kept| kept.count_removed(self.log.reader))? > 0;
         let leaves_out =
             lacks_members || (may_be_in_use && kept.as_ref().is_some_and(|kept| kept.is_unmerged));
 

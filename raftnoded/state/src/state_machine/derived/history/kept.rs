@@ -32,8 +32,9 @@ use super::{
     retention::{self, Item, Space, Verdict},
 };
 use crate::state_machine::context::Context;
+use crate::state_machine::context::removals::Removals;
 use crate::state_machine::derived::parts;
-use crate::state_machine::layout::collection::{Added, NameHash};
+use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -92,8 +93,8 @@ pub(crate) struct Kept {
     pub added: Option<Added>,
     /// The hash of their key, with [`Feature::TracedParts`].
     pub key_hash: Option<u64>,
-    /// The members that clients have removed from their key since. See [`rebuilt::note_removals`].
-    pub removed: Vec<NameHash>,
+    /// The elements that clients have removed from their key since.
+    pub removed: Removals,
     /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
     pub entry: Slice,
 }
@@ -116,7 +117,7 @@ impl Kept {
             is_unmerged: false,
             added: None,
             key_hash: None,
-            removed: Vec::new(),
+            removed: Removals::default(),
             entry: Slice::clone(&found.stored),
         })
     }
@@ -141,7 +142,7 @@ impl Kept {
             (added, entry) = (Some(place), rest);
         }
 
-        let mut removed = Vec::new();
+        let mut removed = Removals::default();
         if flags & HAS_REMOVED != 0 {
             (removed, entry) = record::split(key, entry)?;
         }
@@ -191,6 +192,12 @@ impl Kept {
     /// Reads their entry.
     pub(crate) fn read(&self, reader: &dyn Reader) -> Result<Found, EngineError> {
         Found::read(reader, Key::Entry(0, &[]), Slice::clone(&self.entry))
+    }
+
+    /// Returns the number of their elements that clients have removed since.
+    pub(crate) fn count_removed(&self, reader: &dyn Reader) -> Result<u64, EngineError> {
+        let old = self.read(reader)?.collection().copied();
+        old.map_or(Ok(0), |old| self.removed.count(reader, &old))
     }
 
     pub(super) fn position(&self) -> Position {

@@ -11,9 +11,8 @@
 //!
 //! A version may leave the history in other ways. Its place in the queue is then removed when it reaches the front.
 //!
-//! The latest versions also note the members that clients remove from their key later. A merge leaves those out.
+//! The latest versions also note the elements that clients remove from their key later. A merge leaves those out.
 
-use bytes::Bytes;
 use raftnoded_base::engine::{EngineError, Reader};
 use raftnoded_base::limits::{LATEST_VERSIONS, RELEASED_PARTS, VERSIONS_FRACTION};
 use siphasher::sip::SipHasher13;
@@ -22,14 +21,11 @@ use super::{
     HistoryRecord,
     kept::{Kept, KeptParts, Position},
 };
-use crate::state_machine::context::Context;
-use crate::state_machine::layout::{collection, keys::Key, record};
+use crate::state_machine::context::{Context, removals::Removal};
+use crate::state_machine::layout::{keys::Key, record};
 
 pub(crate) const LATEST: u8 = 10;
 pub(crate) const QUEUE: u8 = 11;
-
-/// The maximum number of removed members that a version notes. Each rewrites its record.
-const MAX_REMOVED: usize = 1000;
 
 /// The latest versions of a key, with their sizes.
 pub(crate) type Versions = Vec<(Position, u64)>;
@@ -82,59 +78,36 @@ pub(super) fn forget(cx: &mut Context<'_>, index: u64, kept: &Kept) -> Result<()
     Ok(())
 }
 
-/// Notes in the latest versions of a key that a client has removed some members, or has tried to.
+/// Notes in the latest versions of a key that a client has removed some elements, or has tried to.
 pub(crate) fn note_removals(
     cx: &mut Context<'_>,
     all: &KeptParts,
     key: &[u8],
-    names: &[Bytes],
+    removals: &[Removal],
 ) -> Result<(), EngineError> {
     for (position, _) in versions(&cx.batch, all.index, hash(key))? {
         let Some(mut kept) = all.get(&cx.batch, position)? else {
             continue;
         };
-        let Some(&old) = kept
-            .read(&cx.batch)?
-            .collection()
-            .filter(|old| old.has_names())
-        else {
+        let Some(&old) = kept.read(&cx.batch)?.collection() else {
             continue;
         };
 
-        // One name above the limit stands for all further ones.
-        let known = kept.removed.len();
-        for name in names {
-            let hash = collection::hash(name);
-            if kept.removed.len() <= MAX_REMOVED
-                && cx
-                    .batch
-                    .get(&old.place(collection::NAMED, &hash))?
-                    .is_some()
-                && !kept.removed.contains(&hash)
-            {
-                kept.removed.push(hash);
-            }
+        let mut is_changed = false;
+        for removal in removals {
+            is_changed |= kept.removed.note(&cx.batch, &old, removal)?;
         }
-        if kept.removed.len() > known {
+        if is_changed {
             kept.store(cx, all.index);
         }
     }
     Ok(())
 }
 
-/// Returns whether a version has noted all members that were removed since.
-pub(crate) fn knows_removals(
-    reader: &dyn Reader,
-    index: u64,
-    kept: &Kept,
-) -> Result<bool, EngineError> {
-    let latest = kept
-        .key_hash
-        .map_or(Ok(Vec::new()), |hash| versions(reader, index, hash))?;
-    let is_latest = latest
-        .iter()
-        .any(|(position, _)| *position == kept.position());
-    Ok(is_latest && kept.removed.len() <= MAX_REMOVED)
+/// Returns whether a version is among the latest of its key. Only those note all removals.
+pub(crate) fn is_latest(reader: &dyn Reader, index: u64, kept: &Kept) -> Result<bool, EngineError> {
+    let latest = versions(reader, index, kept.key_hash.unwrap_or_default())?;
+    Ok(latest.iter().any(|version| version.0 == kept.position()))
 }
 
 fn versions(reader: &dyn Reader, index: u64, hash: u64) -> Result<Versions, EngineError> {

@@ -46,7 +46,6 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use bytes::Bytes;
 use common::types::{EventKind, KeyName};
 use raftnoded_base::engine::{Batch, EngineError, RawKey, Slice};
 use raftnoded_base::limits::{
@@ -62,7 +61,7 @@ use super::{
     rebuilt,
     retention::{self, Item, Space, Verdict},
 };
-use crate::state_machine::context::Context;
+use crate::state_machine::context::{Context, removals::Removal};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::feature::Feature;
@@ -304,16 +303,16 @@ impl Recorder {
         Ok(self.has_room(0) || !cx.locks.holders().is_empty())
     }
 
-    /// Notes that a client has removed members from a key, in case the history keeps an earlier collection of it.
+    /// Notes that a client has removed elements from a key, in case the history keeps an earlier collection of it.
     pub(crate) fn note_removals(
         &mut self,
         cx: &mut Context<'_>,
         (id, key): (NamespaceId, &[u8]),
-        names: &[Bytes],
+        removals: &[Removal],
     ) -> Result<(), EngineError> {
         match self.open(&cx.batch, id)? {
             Some(open) if open.history.kept.bytes > 0 => {
-                rebuilt::note_removals(cx, &open.history.kept, key, names)
+                rebuilt::note_removals(cx, &open.history.kept, key, removals)
             }
             _ => Ok(()),
         }
