@@ -179,11 +179,11 @@ async fn the_advice_gets_a_state_from_a_backup() {
         json!({"a/1": "good", "b": "kept"})
     );
 
-    let early = run(&raftctl, "undo shop --to 1h").stderr;
-    has(
-        &shell(&cluster, early.split('`').nth(1).expect("command")).text(),
-        ".snap",
-    );
+    // No backup is that old, and the advised command says so.
+    let script = advice("undo shop --to 1h", "compacted");
+    let (extract, _) = script.split_once(" | ").expect("pipe");
+    let refused = shell(&cluster, &format!("! {extract}"));
+    has(&refused.stderr, "has no such backup");
 }
 
 #[tokio::test]

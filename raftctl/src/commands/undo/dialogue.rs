@@ -245,16 +245,12 @@ impl Undo<'_> {
             return notes;
         }
 
-        let again = Undo {
-            scope: self.scope.clone(),
-            changes: match self.changes {
-                Changes::After(_) => Changes::After(reply.undone.into()),
-                Changes::Listed => Changes::Listed,
-                Changes::Latest(_) | Changes::Revision(_) => Changes::Revision(Some(reply.undone)),
-            },
-            newer: self.newer,
-            unchanged_since: None,
+        let changes = match self.changes {
+            Changes::After(_) => Changes::After(reply.undone.into()),
+            Changes::Listed => Changes::Listed,
+            Changes::Latest(_) | Changes::Revision(_) => Changes::Revision(Some(reply.undone)),
         };
+        let again = Undo::new(self.scope.clone(), changes, self.newer);
         let Ok(Plan { preview, .. }) = again.plan(client, invocation).await else {
             return notes;
         };

@@ -157,7 +157,16 @@ struct Undo<'a> {
     unchanged_since: Option<Revision>,
 }
 
-impl Undo<'_> {
+impl<'a> Undo<'a> {
+    fn new(scope: Scope<'a>, changes: Changes, newer: Option<Newer>) -> Self {
+        Self {
+            scope,
+            changes,
+            newer,
+            unchanged_since: None,
+        }
+    }
+
     /// Returns a request for the keys, which does not name the changes yet.
     fn request(&self, client: &Client) -> UndoRequest {
         let request = client
@@ -246,12 +255,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let scope = args.selection.scope(&args.namespace);
     args.check(&scope, is_confirmed)?;
 
-    let mut undo = Undo {
-        changes: args.changes(&scope),
-        scope,
-        newer: args.newer(),
-        unchanged_since: args.unless_changed_since,
-    };
+    let changes = args.changes(&scope);
+    let mut undo = Undo::new(scope, changes, args.newer());
+    undo.unchanged_since = args.unless_changed_since;
     let client = invocation.connect().await?;
     let client = invocation.for_many_keys(&client).await?;
 
@@ -290,6 +296,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
 
     // Offer the next steps.
+    report::note_shapes(&args.namespace, &reply, &client, invocation).await;
 
     undo.offer_rest(&reply, &notes, &client, invocation).await;
     if let Some(preview) = &previewed {

@@ -38,12 +38,7 @@ impl Undo<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Result<(u64, String), Error> {
-        let undo = Undo {
-            scope: self.scope.clone(),
-            changes,
-            newer: Some(newer),
-            unchanged_since: None,
-        };
+        let undo = Undo::new(self.scope.clone(), changes, Some(newer));
         let effects = undo.plan(client, invocation).await?.preview.effects;
         let options = match changes {
             Changes::Listed => flag(newer).to_owned(),
@@ -195,10 +190,8 @@ impl Undo<'_> {
             let UndoNote::Deleted { key, revision, .. } = note else {
                 continue;
             };
-            let undo = Undo {
-                scope: Scope::new(self.scope.namespace, Some(key), None),
-                ..*self
-            };
+            let scope = Scope::new(self.scope.namespace, Some(key), None);
+            let undo = Undo { scope, ..*self };
 
             let merge = (Changes::Revision(Some(*revision)), Newer::Merge);
             if let Ok((1.., command)) = undo.alternative(merge, client, invocation).await {

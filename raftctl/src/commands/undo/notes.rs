@@ -63,11 +63,8 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
     );
 
     // The notes name only the largest deleted collections, so the history may keep others, too.
-    let may_be_kept = notes
-        .iter()
-        .filter(|note| matches!(note, UndoNote::Deleted { .. }))
-        .count()
-        > 1;
+    let is_deleted = |note: &&UndoNote| matches!(note, UndoNote::Deleted { .. });
+    let may_be_kept = notes.iter().filter(is_deleted).count() > 1;
 
     for (key, effect) in &skipped {
         if *effect == UndoEffect::SkipNewer && is_restored(key, reply) {

@@ -224,12 +224,7 @@ async fn preview(
     client: &Client,
     invocation: &Invocation,
 ) -> Result<UndoPreview, Error> {
-    let mut undo = Undo {
-        scope: scope.clone(),
-        changes: Changes::Listed,
-        newer: None,
-        unchanged_since: None,
-    };
+    let mut undo = Undo::new(scope.clone(), Changes::Listed, None);
     if let [only] = &scope.target.revisions[..]
         && only.start() == only.end()
     {
