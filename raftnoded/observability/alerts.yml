@@ -64,11 +64,11 @@ groups:
       - alert: RaftnodeSlowWrites
         expr: >
           histogram_quantile(0.99, sum by (job, le)
-          (rate(raftnode_request_duration_seconds_bucket{operation="put"}[5m]))) > 0.5
+          (rate(raftnode_request_duration_seconds_bucket{operation=~"put|delete|txn|other_write"}[5m]))) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: One of 100 puts takes more than 500 ms
+          summary: One of 100 writes takes more than 500 ms
           description: Check disks, CPU and network of the members.
 
       - alert: RaftnodeMemberBehind

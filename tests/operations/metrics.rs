@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::harness::{
     cluster::{Cluster, free_port, wait_for},
     curl::curl,
-    packages,
+    packages, resp,
 };
 
 /// Returns `promtool`, with the arguments of a check.
@@ -162,6 +162,91 @@ async fn dashboard_and_alerts_use_only_metrics_that_exist() {
     let file = cluster.directory().join("dashboard.yml");
     fs::write(&file, rules.to_string()).expect("file");
     packages::run(promtool(&["check", "rules"]).arg(&file));
+}
+
+/// Returns the samples of the histogram of requests, as series and value.
+fn request_samples(cluster: &Cluster) -> Vec<(String, f64)> {
+    let served = scrape(cluster, 0, "/metrics");
+    let lines = served
+        .lines()
+        .filter(|line| line.starts_with("raftnode_request_duration_seconds_bucket"));
+    let samples = lines.filter_map(|line| line.rsplit_once(' '));
+    samples
+        .map(|(series, value)| (series.to_owned(), value.parse().expect("number")))
+        .collect()
+}
+
+#[tokio::test]
+#[ignore = "test-clients: needs promtool"]
+async fn dashboard_and_alerts_see_the_slow_writes_of_each_protocol() {
+    let cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    assert_eq!(raftctl.run(&["ns", "create", "etcd", "--etcd"]).code, 0);
+    let redis = |command| drop(resp::Client::connect(cluster.address(0)).run(command));
+    let http = |method, path, body| {
+        let url = format!("http://{}{path}", cluster.address(0));
+        drop(
+            curl(&["-X", method, "-d", body, &url])
+                .expect("response")
+                .expect(200),
+        );
+    };
+    let writes: [(&str, &dyn Fn()); 6] = [
+        ("raftctl", &|| {
+            drop(raftctl.run(&["put", "-q", "default", "k", "v"]))
+        }),
+        ("HTTP", &|| http("POST", "/v1/kv/default/n?op=incr", "")),
+        ("etcd", &|| {
+            http(
+                "POST",
+                "/v3/kv/txn",
+                r#"{"success":[{"request_put":{"key":"aw=="}}]}"#,
+            )
+        }),
+        ("HSET", &|| redis("HSET job f v")),
+        ("DEL", &|| redis("DEL job")),
+        ("EVAL", &|| {
+            redis(r#"EVAL "return redis.call('rpush', 'q', 'v')" 0"#)
+        }),
+    ];
+
+    for (name, write) in writes {
+        let before = request_samples(&cluster);
+        write();
+
+        // Replay the series in which the write has counted, with requests that all take longer than the last bucket.
+        let after = request_samples(&cluster);
+        let has_grown = |sample: &&(String, f64)| sample.1 > 0.0 && !before.contains(sample);
+        let grown = after.iter().filter(has_grown);
+        let operations =
+            Vec::from_iter(grown.filter_map(|(series, _)| series.strip_suffix("le=\"+Inf\"}")));
+        let slow = after
+            .iter()
+            .filter(|(series, _)| operations.iter().any(|start| series.starts_with(start)));
+        let input = Vec::from_iter(slow.map(|(series, _)| {
+            let values = if series.contains("+Inf") {
+                "0+60x20"
+            } else {
+                "0x20"
+            };
+            serde_json::json!({ "series": series, "values": values })
+        }));
+        let test = serde_json::json!({
+            "rule_files": [shipped("alerts.yml")],
+            "tests": [{
+                "interval": "1m",
+                "input_series": input,
+                "promql_expr_test": [{
+                    "expr": r#"count(ALERTS{alertname="RaftnodeSlowWrites", alertstate="firing"})"#,
+                    "eval_time": "15m",
+                    "exp_samples": [{ "labels": "{}", "value": 1 }],
+                }],
+            }],
+        });
+        let file = cluster.directory().join(format!("{name}.yml"));
+        fs::write(&file, test.to_string()).expect("file");
+        packages::run(promtool(&["test", "rules"]).arg(&file));
+    }
 }
 
 #[tokio::test]
