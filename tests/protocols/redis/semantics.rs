@@ -73,6 +73,17 @@ async fn no_argument_is_ignored() {
 simulated!(no_argument_is_ignored);
 
 #[tokio::test]
+async fn flushall_empties_the_selected_namespace_and_no_other_without_a_number() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    client.run("SET k v; SELECT other; SET k v; SELECT carts; SET k v");
+    assert_eq!(
+        client.run("FLUSHALL; DBSIZE; SELECT 0; DBSIZE; SELECT other; DBSIZE"),
+        "OK; 0; OK; 0; OK; 1"
+    );
+}
+
+#[tokio::test]
 async fn tools_see_the_load_and_the_libraries_of_clients() {
     let cluster = Cluster::single(&[]).await;
     let [mut tool, mut program] = [(); 2].map(|()| Client::connect(cluster.address(0)));

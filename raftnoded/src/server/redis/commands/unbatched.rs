@@ -16,7 +16,14 @@ pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> P
     match command {
         Alone::DbSize => Ok(Unbatched::Count),
         Alone::Exec => session.take_transaction().map(Unbatched::Exec),
-        Alone::FlushAll => flush(&request, session.databases.all()),
+        Alone::FlushAll => {
+            // The selected namespace need not have a number.
+            let mut all = session.databases.all();
+            if !all.contains(namespace) {
+                all.push(namespace.clone());
+            }
+            flush(&request, all)
+        }
         Alone::FlushDb => flush(&request, vec![namespace.clone()]),
         Alone::Info => Ok(Unbatched::Info(server::Sections::of(&request))),
         Alone::Keys => Ok(Unbatched::Keys(Pattern::new(request[1].clone()))),
