@@ -319,14 +319,17 @@ async fn a_script_adds_its_own_options_to_an_invitation_of_a_closed_cluster() {
     let printed = raftctl
         .run(&["members", "invite", "--replace", &name])
         .text();
-    let mut words: Vec<&str> = printed.split_whitespace().collect();
+    let secret = printed.strip_prefix("env RAFTNODED_TOKEN=").expect("token");
+    let mut words: Vec<&str> = secret.split_whitespace().collect();
+    let token = words.remove(0);
+    words.extend(["--token", token]);
     assert_eq!(words[2], cluster.members()[leader].peer());
     // The harness gives the program and the name.
     let given: Vec<&str> = words.drain(3..5).collect();
     assert_eq!((words[0], given), ("raftnoded", vec!["--name", &name]));
     let local = format!("--local={}", cluster.members()[leader].data().display());
     let (shown, _) = Terminal::raftctl("", &[&local, "members", "invite"]).finish();
-    assert!(shown.contains(" --data-dir raftnode-n4 "), "{shown}");
+    assert!(shown.contains(" --data-dir raftnode-n4"), "{shown}");
     let new = cluster.add(&words[1..]);
     cluster.member(new).rename(&name);
     cluster.member(new).start();

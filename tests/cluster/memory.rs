@@ -186,7 +186,7 @@ async fn a_full_cluster_moves_to_rocksdb_while_it_runs() {
     let stored = fill(&client).await;
     for index in 0..3 {
         let invited = cluster.raftctl(index).run(&["members", "invite"]).text();
-        let mut words = invited.split_whitespace();
+        let mut words = invited.split([' ', '=']);
         let token = words.find(|word| word.starts_with("rnj_")).expect("token");
         let other = cluster.members()[(index + 1) % 3].peer().to_owned();
         let member = cluster.member(index);

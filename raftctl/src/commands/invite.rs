@@ -74,7 +74,9 @@ pub(super) async fn run(
     if cluster.is_closed {
         let ca = token::authority(invocation).await?;
         let token = token::create(ca, None, Some(INVITATION), invocation).await?;
-        command += &option("token", token.reveal());
+        // Every user of a machine can read the arguments of the daemon. Unlike a plain assignment, `env` also works in
+        // a substituted command.
+        command = format!("env RAFTNODED_TOKEN={} {command}", token.reveal());
     } else if is_exposed {
         command += " --insecure";
     }

@@ -61,7 +61,7 @@ pub(crate) enum Command {
     /// shows the effect on the quorum, then waits. If the wait times out, the exit code is 7, and
     /// the cluster still completes the change.
     ///
-    /// In a secured cluster, the node also needs the --token that `raftctl members invite` prints.
+    /// In a secured cluster, the node also needs the RAFTNODED_TOKEN that `raftctl members invite` prints.
     ///
     /// Plain output of all membership changes: NAME, ID, KIND, ADDRESS, PEER_ADDRESS, VOTERS,
     /// QUORUM, TOLERATES.
@@ -126,7 +126,7 @@ pub(crate) enum Command {
     /// Start the new node with `raftnoded --wait`. Once it has caught up, it becomes a voter and the
     /// old member is removed, in one step. The replacement of a learner stays a learner.
     ///
-    /// In a secured cluster, the node also needs the --token that `raftctl members invite` prints.
+    /// In a secured cluster, the node also needs the RAFTNODED_TOKEN that `raftctl members invite` prints.
     Replace {
         /// The old member: its name, or its id as id:2
         #[arg(value_name = "MEMBER")]

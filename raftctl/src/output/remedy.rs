@@ -58,7 +58,7 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
         }
         Error::NodeUnavailable { .. } => hint![
             "start the new node with `raftnoded --wait` and a new data directory, and check that \
-             the leader can reach its --peer-listen address; a secured cluster also needs the --token of ",
+             the leader can reach its --peer-listen address; a secured cluster also needs the RAFTNODED_TOKEN of ",
             command("members invite")
         ],
         Error::QuorumAtRisk { .. } => hint![

@@ -450,7 +450,7 @@ impl Node {
     /// Returns the end of a sentence that recommends `--join`.
     fn token_advice(&self) -> &'static str {
         match self.config.closed {
-            true => ", with the --token that `raftctl members invite` prints",
+            true => ", with the RAFTNODED_TOKEN that `raftctl members invite` prints",
             false => "",
         }
     }

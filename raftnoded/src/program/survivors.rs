@@ -37,7 +37,7 @@ pub(super) fn objection(name: &str, is_barred: bool, found: &Neighbourhood) -> O
         "nothing was changed, because {other} at {address} already continues the cluster, as {cluster:032x}. A second \
          recovery would be a second cluster. Keep this directory, which may have writes that {other} lacks: \
          `raftnoded extract` prints its keys. Then start {name} with a new --data-dir and --join {address}, and with a \
-         --token if the cluster is secured. To give up the data of {other} instead, first stop all members of its cluster"
+         RAFTNODED_TOKEN if the cluster is secured. To give up the data of {other} instead, first stop all members of its cluster"
     ))
 }
 

@@ -76,8 +76,12 @@ async fn a_ca_and_a_token_have_any_encoding() {
         let member = Running::start(home, &line);
         member.suggestion().await;
         let invited = paste(home, &format!("raftctl --local=d{index} members invite"));
-        let (join, token) = invited.split_once(" --token ").expect("command");
-        let token = format!("{}\n", token.split_whitespace().next().expect("token"));
+        let invited = invited
+            .trim()
+            .strip_prefix("env RAFTNODED_TOKEN=")
+            .expect("token");
+        let (token, join) = invited.split_once(' ').expect("command");
+        let token = format!("{token}\n");
         fs::write(home.join("token"), &saved(&token)[index]).expect("file");
         let flags = format!("--data-dir j{index} --name n2 {}", addresses());
         let joined = Running::start(home, &format!("{join} --token-file token {flags}"));

@@ -17,7 +17,8 @@ pub(super) fn shell(home: &Path, line: &str) -> Command {
     let mut command = Command::new("/bin/sh");
     command.args(["-c", &format!("exec {line}")]);
     command.env_clear().env("HOME", home).current_dir(home);
-    command.env("PATH", raftctl.parent().expect("folder"));
+    let programs = raftctl.parent().expect("folder").display();
+    command.env("PATH", format!("{programs}:/usr/bin"));
     command.stdin(Stdio::null());
     command
 }

@@ -83,7 +83,7 @@ impl StatefulSet {
     async fn invite(&mut self) {
         let command = self.exec("members invite", "rnj_").await.text();
         self.invitation = command
-            .split_whitespace()
+            .split([' ', '='])
             .find(|it| it.starts_with("rnj_"))
             .map(str::to_owned);
     }

@@ -25,11 +25,13 @@ fn run(raftctl: &Raftctl, line: &str) -> String {
 
 /// Starts a node with a printed command, and waits until it is one of three voters.
 async fn join(cluster: &mut Cluster, command: &str) {
-    let mut words: Vec<_> = command.split_whitespace().skip(1).collect();
+    let (token, arguments) = command.split_once(" raftnoded ").expect("command");
+    let token = token.strip_prefix("env RAFTNODED_TOKEN=").expect("token");
+    let mut words = Vec::from_iter(arguments.split_whitespace().chain(["--token", token]));
     // The harness gives the name.
     let name = words.iter().position(|it| *it == "--name");
     let name = name.and_then(|at| words.drain(at..at + 2).next_back());
-    assert!(words.contains(&"--token"), "{command}");
+
     let new = cluster.add(&words);
     if let Some(name) = name {
         cluster.member(new).rename(name);

@@ -42,14 +42,16 @@ pub(crate) fn local(cluster: &Cluster, index: usize, arguments: &[&str]) -> Run 
     finish(command.args(arguments).stdin(Stdio::null()), None)
 }
 
-/// Returns the arguments after `raftnoded` in the line that `members invite` prints.
+/// Returns the settings in the line that `members invite` prints, as arguments.
 fn invite(cluster: &Cluster, index: usize) -> Vec<String> {
     let printed = local(cluster, index, &["members", "invite"]);
     assert_eq!(printed.code, 0, "{}", printed.stderr);
     let line = printed.text();
-    let mut words = line.split_whitespace().map(str::to_owned);
-    assert_eq!(words.next().as_deref(), Some("raftnoded"));
-    words.collect()
+    let (token, arguments) = line.split_once(" raftnoded ").expect("command");
+    let token = token.strip_prefix("env RAFTNODED_TOKEN=").expect("token");
+    assert!(!arguments.contains(token), "{line}");
+    let words = arguments.split_whitespace().chain(["--token", token]);
+    words.map(str::to_owned).collect()
 }
 
 async fn wait_for_voters(cluster: &Cluster, count: usize) {

@@ -193,7 +193,7 @@ fn adopt(
             format!(
                 "{name} is not among the members of the cluster {cluster_id:032x} that {from} belongs to; \
              correct --peers, or add --rejoin to make it a new member (in a secured cluster, with \
-             the --token that `raftctl members invite` prints)"
+             the RAFTNODED_TOKEN that `raftctl members invite` prints)"
             ),
         ))),
         Some((id, info)) if info.incarnation != own.incarnation => Err(FormationError::Wiped {

@@ -404,7 +404,7 @@ impl PeerServer {
         let Some(peer) = connection.get_ref().peer() else {
             return Some(format!(
                 "{name} belongs to a secured cluster, and the caller does not use TLS; to join it, give \
-                 --token with the token that `raftctl members invite` prints"
+                 the RAFTNODED_TOKEN that `raftctl members invite` prints"
             ));
         };
 
