@@ -52,8 +52,8 @@ create a cluster on each. The command that starts the member gets the other sett
 
 The backup is verified before anything is written. The new cluster has a new id, and members of the old one \
 cannot take part. Its revisions come from the date, so check the clock first. They are higher than all earlier \
-ones, and watchers must read again. Leases keep their remaining time, which starts with the first start. \
-Backup schedules are paused; `raftctl backup schedule resume NAME` continues one. Old tokens no longer work, \
+ones, and watchers must read again. Backup schedules are paused until `raftctl backup schedule resume NAME`. \
+Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
 A backup that exceeds --max-memory needs --store rocksdb. A pipe or a large replay needs room for a second copy. \
@@ -65,8 +65,8 @@ const EXTRACT_DETAILS: &str = "\
 Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR or \
 else in --data-dir, and the replay of a log needs it for all namespaces.
 
-Keys that had expired at the time of the backup are omitted. The others have the TTL that was left then, which \
-starts again at the import. So a key that has expired since the backup comes back.
+Keys have the TTL that is left today, and those that have expired are omitted. With --keep-expired, they have the \
+TTL that was left at the time of the backup.
 
 Leases and locks belong to the old cluster. A key of a lease gets the time that its lease had left as a TTL. So the \
 key of a lock or an election is printed, but holds nothing after an import. A Redis lock is only a key with a TTL, \
@@ -101,6 +101,9 @@ pub(super) struct ExtractArguments {
     /// Skip the damaged parts of a backup or its log, instead of refusing it
     #[arg(long)]
     salvage: bool,
+    /// Print the keys whose TTL has ended since the backup, too
+    #[arg(long)]
+    keep_expired: bool,
 }
 
 #[derive(Args)]
@@ -112,6 +115,10 @@ pub(super) struct RestoreArguments {
     /// List the backups, periods and clusters below the URL
     #[arg(long, group = "choice")]
     pub(super) list: bool,
+
+    /// Keep the keys whose TTL has ended since the backup
+    #[arg(long)]
+    keep_expired: bool,
 
     /// Add at least this to the revision of the backup [default: the date decides]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -320,6 +327,7 @@ pub(super) fn run_extract(arguments: &ExtractArguments, given: &Options) -> Resu
     let wanted = Wanted {
         namespace: &arguments.namespace,
         has_settings: arguments.settings,
+        keeps_expired: arguments.keep_expired,
         workplace: &workplace,
     };
     let mut output = BufWriter::new(io::stdout().lock());
@@ -383,6 +391,7 @@ pub(super) fn run_restore(
         store,
         config.max_memory.0,
         bump,
+        arguments.keep_expired,
     )?;
     drop(found.source);
     // A closed cluster stays closed.

@@ -66,7 +66,7 @@ pub fn init(data_dir: &Path, name: &str) -> Result<(), String> {
 pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String> {
     let (source, bump) = (Source::from(backup), Bump::now(None));
     let restored = Draft::begin(data_dir, Some(backup)).and_then(|draft| {
-        offline::restore(&source, &draft, name, Store::Memory, u64::MAX, bump)?;
+        offline::restore(&source, &draft, name, Store::Memory, u64::MAX, bump, false)?;
         draft.commit()
     });
     restored.map_err(|failure| failure.to_string())

@@ -190,7 +190,14 @@ async fn backups_are_restored(store: &str) {
             restore
                 .arg("restore")
                 .arg(released::path(release, &setup.fixture("backup.snap")));
-            restore.args(["--name", "n1", "--store", store, "--data-dir"]);
+            restore.args([
+                "--name",
+                "n1",
+                "--store",
+                store,
+                "--keep-expired",
+                "--data-dir",
+            ]);
             let restored = finish(restore.arg(cluster.member(0).data()), None);
             assert_eq!(restored.code, 0, "{}", restored.stderr);
             cluster.start_all();

@@ -155,7 +155,9 @@ async fn a_base_and_its_log_are_replayed() {
             let cluster = Cluster::prepare(1, &[]);
             let mut restore = daemon();
             restore.arg("restore").arg(storage.path().join(FOLDER));
-            restore.args(choice.split(' ')).args(["--name", "n1"]);
+            restore
+                .args(choice.split(' '))
+                .args(["--name", "n1", "--keep-expired"]);
             restore.arg("--data-dir").arg(cluster.members()[0].data());
             let restored = finish(&mut restore, None);
             assert_eq!(restored.code, 0, "{release} {choice}: {restored:?}");

@@ -59,12 +59,13 @@ async fn store_until(world: &mut World, redis: &mut Redis, key: &str, date: u64)
     assert_eq!(reply, if way == 0 { "OK" } else { "1" });
 }
 
-/// One clock jumps, and the cluster may have an outage. Dates pass on time, and nothing else ends.
+/// One clock jumps, and the cluster may have an outage. Dates and TTLs pass on time, and nothing else ends.
 pub(super) async fn a_date_is_a_date(world: &mut World) {
     correct_clocks(world).await;
     let mut redis = world.redis().await;
     let (soon, later) = (today() + 6000, today() + 3_600_000);
     assert_eq!(redis.run("SET a:ttl 1 NX EX 600").await, "OK");
+    assert_eq!(redis.run("SET a:brief 1 NX EX 5").await, "OK");
     store_until(world, &mut redis, "a:soon", soon).await;
     let left = soon.saturating_sub(today());
     let ttl: u64 = redis.run("PTTL a:soon").await.parse().expect("TTL");
@@ -86,7 +87,7 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
         .count("a:ttl")
         .at(Moment::Ago(Duration::from_secs(3)));
     assert_eq!(past.await, Ok(1), "one clock is no jump of the date");
-    assert_eq!(redis.run("EXISTS a:soon").await, "1");
+    assert_eq!(redis.run("EXISTS a:soon a:brief").await, "2");
 
     let outage = *["none", "restart", "pause"]
         .choose(&mut world.rng)
@@ -118,6 +119,7 @@ pub(super) async fn a_date_is_a_date(world: &mut World) {
         "nil",
         "outage: {outage}"
     );
+    assert_eq!(redis.run("GET a:brief").await, "nil", "outage: {outage}");
     assert_eq!(redis.run("PEXPIRETIME a:later").await, later.to_string());
     let left: u64 = redis.run("PTTL a:later").await.parse().expect("number");
     assert!(

@@ -3,6 +3,7 @@
 mod audit;
 mod authority;
 mod certificates;
+mod expiry;
 mod members;
 mod secrets;
 mod strangers;

@@ -53,7 +53,10 @@ use super::scripted::Rehearsals;
 use crate::{
     peer::{date::Date, leadership::Leadership, pipeline::OVERLAP_BYTES},
     space::free::FreeSpace,
-    storage::{clock::Clock, machine::RaftHandle},
+    storage::{
+        clock::{Clock, Stamp},
+        machine::RaftHandle,
+    },
     types::{
         Proposal,
         caller::{Answer, Caller, Responder, Room},
@@ -470,8 +473,11 @@ impl Proposer {
 
     /// Stamps and rehearses a batch. The writes that are refused get their answers.
     async fn prepare(&self, mut batch: Vec<Waiting>, overlaps: bool) -> Vec<Waiting> {
-        let now = match self.now(overlaps).await {
-            Ok(now) => now,
+        let Stamp {
+            clock: now,
+            follows_pause,
+        } = match self.now(overlaps).await {
+            Ok(stamp) => stamp,
             Err(error) => {
                 for write in batch {
                     write.caller.answer(Err(error.clone()));
@@ -480,11 +486,17 @@ impl Proposer {
             }
         };
 
-        // If the date has jumped, the log must record that before the first write with the new date.
-        let date = self.date.millis();
-        if self.date.has_jumped()
-            && let Some(jump) = self.clock.due_jump(now, date)
+        // The log must record an outage, or a jump of the date, before the first write with the new date.
+        let (date, certainty) = self.date.with_certainty();
+        let has_jumped = self.date.has_jumped();
+        let may_be_outage = follows_pause && !has_jumped;
+        if let Some(reckoning) = self
+            .clock
+            .due_reckoning((now, date), certainty, may_be_outage)
         {
+            batch.insert(0, Waiting::unanswered(reckoning.encode()));
+        }
+        if has_jumped && let Some(jump) = self.clock.due_jump(now, date) {
             batch.insert(0, Waiting::unanswered(jump.encode()));
         }
 
@@ -494,7 +506,7 @@ impl Proposer {
     }
 
     /// Returns the time for a batch, or the reason why it must not start.
-    async fn now(&self, overlaps: bool) -> Result<u64, ProposeError> {
+    async fn now(&self, overlaps: bool) -> Result<Stamp, ProposeError> {
         // A stopped openraft would drop the writes, and their callers could not know that they had no effect.
         if self.raft.metrics().borrow_watched().running_state.is_err() {
             return Err(ProposeError::Stopped);

@@ -13,12 +13,13 @@
 //!
 //! # Two times
 //!
-//! The [`Clock`] measures TTLs, and stops during an outage. The [`Date`] is the wall-clock time of a majority. The state
+//! The [`Clock`] measures leases, and stops during an outage. The [`Date`] is the wall-clock time of a majority. The state
 //! learns both only from log entries. So an idle leader writes a *tick*, an entry that brings the time, when that matters.
 
 use std::{
     collections::BTreeMap,
     io,
+    ops::RangeInclusive,
     sync::{
         Arc,
         atomic::{AtomicU8, Ordering},
@@ -35,11 +36,14 @@ use openraft::{
     Raft, ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
 };
 use raftnoded_base::{
-    engine::Engine,
+    engine::{Engine, EngineError},
     process::{failure::Failure, tasks::essential},
     tls::Keys,
 };
-use raftnoded_state::{hub::Hub, state_machine};
+use raftnoded_state::{
+    hub::Hub,
+    state_machine::{self, Certainty},
+};
 use tokio::sync::{Semaphore, watch};
 
 use super::{batching::Batcher, reads::ReadIndex, settings::Settings, term_proof::TermProof};
@@ -379,6 +383,31 @@ impl Consensus {
         date.has_jumped() && clock.due_jump(clock.now(), date.millis()).is_some()
     }
 
+    /// Returns whether this leader has started after an outage, and no log entry counts that yet. Its state then shows
+    /// keys that have expired.
+    pub fn misses_outage(&self) -> bool {
+        let has_outage =
+            || state_machine::has_uncounted_outage(&*self.engine, self.clock(), self.date.millis());
+        !self.clock.is_recent() && has_outage().unwrap_or(false)
+    }
+
+    /// Returns the earliest and the latest time that it may be for tokens. They differ only after a start, until the wall
+    /// clocks of a majority have told the length of the outage.
+    ///
+    /// # Errors
+    /// The state cannot be read.
+    pub fn ttl_time(&self) -> Result<RangeInclusive<u64>, EngineError> {
+        let at = |date| state_machine::ttl_time(&*self.engine, self.clock(), date);
+        let (date, certainty) = self.date.with_certainty();
+
+        let latest = at(Some(date).filter(|_| !self.date.has_jumped()))?;
+        let earliest = match certainty {
+            Certainty::Unknown => at(None)?.min(latest),
+            Certainty::Reached | Certainty::Certain => latest,
+        };
+        Ok(earliest..=latest)
+    }
+
     /// Returns the time until the leader must write a tick, or `None` if no tick is needed.
     pub fn until_tick(&self) -> Option<Duration> {
         if self.has_new_jump() {
@@ -390,10 +419,14 @@ impl Consensus {
         let next_tick: Option<Duration> = self.clock.until_tick().ok()?;
         let left = next_tick?;
 
-        // The tick is due at once if the state's date is so far off that a key would expire at the wrong time.
+        // The tick is due at once if the state's time is so far off that a key would expire at the wrong time.
         let is_due =
             state_machine::is_date_outdated(&*self.engine, self.clock(), self.date.millis());
-        Some(if is_due.ok()? { Duration::ZERO } else { left })
+        Some(if is_due.ok()? || self.misses_outage() {
+            Duration::ZERO
+        } else {
+            left
+        })
     }
 
     /// Returns the bytes of the state on disk.

@@ -87,13 +87,13 @@ impl Keyring {
         let hash = token.hash();
         let joins = kind == TokenKind::Join;
         // If the state cannot be read, the member stops when it applies the next entry.
-        state_machine::has_token(
-            &**self.consensus.engine(),
-            &hash,
-            joins,
-            self.consensus.clock(),
-        )
-        .unwrap_or(false)
+        let Ok(time) = self.consensus.ttl_time() else {
+            return false;
+        };
+
+        // Each request of a client checks its token again, so only an invitation must be valid beyond doubt.
+        let now = if joins { *time.end() } else { *time.start() };
+        state_machine::has_token(&**self.consensus.engine(), &hash, joins, now).unwrap_or(false)
     }
 
     /// Returns whether a caller has the key of a member.

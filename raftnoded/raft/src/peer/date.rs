@@ -19,6 +19,7 @@ use std::{
 use common::types::{Problem, ProblemCode};
 use parking_lot::Mutex;
 use raftnoded_base::limits::MAX_CLOCK_SKEW;
+use raftnoded_state::state_machine::Certainty;
 use tokio::sync::{Notify, watch};
 
 use crate::types::majority::quorum;
@@ -28,6 +29,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a member remembers a jump of the date, so that it can report it after an election.
 const JUMP_MEMORY: Duration = Duration::from_secs(60);
+
+/// How close the clocks of a majority must be to vouch for each other.
+const AGREEMENT: Duration = Duration::from_millis(500);
 
 /// The error of reading two clocks one after the other.
 const PRECISION: Duration = Duration::from_millis(1);
@@ -109,6 +113,25 @@ impl Clocks {
         reached.copied().unwrap_or(now.wall)
     }
 
+    fn certainty(&self, now: Local) -> Certainty {
+        let (read, needed) = (self.readings.len(), quorum(self.voters));
+        if read < needed {
+            return Certainty::Unknown;
+        }
+
+        // With all clocks read, a single wrong one is outvoted.
+        let agrees = |date: Duration| {
+            let agreeing = self
+                .dates(now)
+                .filter(|other| other.abs_diff(date) <= AGREEMENT);
+            agreeing.count() >= needed
+        };
+        match read >= self.voters || agrees(self.date(now)) {
+            true => Certainty::Certain,
+            false => Certainty::Reached,
+        }
+    }
+
     /// Advances the readings. In short steps, a jump of this machine's clock takes at most one step from them.
     fn advance(&mut self, now: Local) {
         for reading in self.readings.values_mut().flatten() {
@@ -169,6 +192,13 @@ impl Date {
     /// Returns the same in milliseconds.
     pub fn millis(&self) -> u64 {
         u64::try_from(self.now().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the date in milliseconds, and how far it can be relied on.
+    pub(crate) fn with_certainty(&self) -> (u64, Certainty) {
+        let (clocks, now) = (self.0.clocks.lock(), Local::now());
+        let millis = u64::try_from(clocks.date(now).as_millis()).unwrap_or(u64::MAX);
+        (millis, clocks.certainty(now))
     }
 
     /// Returns whether this member has recently seen the date jump. An outage is no jump.
@@ -322,6 +352,19 @@ mod tests {
         }
         assert_eq!(date(3, 102, &[100, 100], 900), 102, "a monotonic jump");
         assert_eq!(date(3, 102, &[99, 99], 2), 102, "slow replies");
+    }
+
+    #[test]
+    fn a_date_is_certain_unless_one_clock_may_have_decided_it() {
+        let start = Instant::now();
+        let certainty =
+            |voters, others| clocks(start, voters, others).certainty(local(start, 0, 100));
+        assert_eq!(certainty(1, &[]), Certainty::Certain);
+        assert_eq!(certainty(3, &[]), Certainty::Unknown);
+        assert_eq!(certainty(3, &[100]), Certainty::Certain);
+        assert_eq!(certainty(3, &[40]), Certainty::Reached);
+        assert_eq!(certainty(3, &[900]), Certainty::Reached);
+        assert_eq!(certainty(3, &[40, 900]), Certainty::Certain);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The cluster's clock, by which keys, leases, sessions and tokens expire.
+//! The cluster's clock, by which leases and sessions expire. TTLs and tokens add the outages to it, which the
+//! [state counts](state_machine::due_reckoning).
 //!
 //! **Time passes while the cluster commits entries.** The leader stamps every command with the last
 //! stamp, plus the time since then by its monotonic clock. While something has a deadline:
@@ -30,7 +31,7 @@ use std::{
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use raftnoded_base::engine::{Engine, EngineError};
-use raftnoded_state::state_machine;
+use raftnoded_state::state_machine::{self, Certainty, Upkeep};
 
 use super::machine::RaftHandle;
 
@@ -68,6 +69,15 @@ struct State {
     /// The latest stamp that this member made, and its term. The leader continues from it, so that
     /// the time until a command is applied counts.
     stamped: Option<(u64, Reading)>,
+    /// Whether a stamp was applied since this member first made one. Until then, `applied` may be from before its start.
+    is_recent: bool,
+}
+
+/// The time for the next commands of a leader.
+pub(crate) struct Stamp {
+    pub(crate) clock: u64,
+    /// Whether time may have passed since the previous stamp that the clock has not counted.
+    pub(crate) follows_pause: bool,
 }
 
 /// The clock and the source at one moment.
@@ -95,6 +105,7 @@ impl Clock {
         let state = Mutex::new(State {
             applied,
             stamped: None,
+            is_recent: false,
         });
         Ok(Self(Arc::new(Inner {
             source,
@@ -120,7 +131,13 @@ impl Clock {
         if clock > state.applied.clock {
             let source = (self.0.source)();
             state.applied = Reading { clock, source };
+            state.is_recent = state.stamped.is_some();
         }
+    }
+
+    /// Returns whether [`now`](Self::now) is known to include all the time since the last stamp.
+    pub(crate) fn is_recent(&self) -> bool {
+        self.0.state.lock().is_recent
     }
 
     /// Returns the time until the leader must write a tick, if something has a deadline. A tick is
@@ -139,21 +156,31 @@ impl Clock {
     }
 
     /// See [`state_machine::due_jump`].
-    pub(crate) fn due_jump(&self, now: u64, date: u64) -> Option<state_machine::Upkeep> {
+    pub(crate) fn due_jump(&self, now: u64, date: u64) -> Option<Upkeep> {
         // If the state cannot be read, the member stops when it applies the next entry.
         state_machine::due_jump(&*self.0.engine, now, date).ok()?
     }
 
+    /// See [`state_machine::due_reckoning`].
+    pub(crate) fn due_reckoning(
+        &self,
+        time: (u64, u64),
+        certainty: Certainty,
+        may_be_outage: bool,
+    ) -> Option<Upkeep> {
+        state_machine::due_reckoning(&*self.0.engine, time, certainty, may_be_outage).ok()?
+    }
+
     /// Returns the stamp for the next commands, or `None` if this member cannot write as the leader.
     /// `overlaps` says that its last commands are neither applied nor rejected yet.
-    pub(crate) async fn stamp(&self, raft: &RaftHandle, overlaps: bool) -> Option<u64> {
+    pub(crate) async fn stamp(&self, raft: &RaftHandle, overlaps: bool) -> Option<Stamp> {
         let term = tokio::time::timeout(TAKEOVER_TIMEOUT, taken_over(raft)).await;
         // There is no term if the wait has timed out, or if this member does not lead.
         Some(self.stamp_in(term.ok()??, overlaps))
     }
 
     /// Returns the next stamp of the leader of a `term`.
-    fn stamp_in(&self, term: u64, overlaps: bool) -> u64 {
+    fn stamp_in(&self, term: u64, overlaps: bool) -> Stamp {
         let (applied, stamped) = {
             let state = self.0.state.lock();
             (state.applied, state.stamped)
@@ -161,15 +188,16 @@ impl Clock {
 
         // Continue from this leader's last stamp if that is applied or still on its way. Otherwise it may never have
         // reached the log, so continue from the state.
-        let last = match stamped {
+        let own = match stamped {
             Some((stamped_term, own))
                 if stamped_term == term
                     && (overlaps || millis(own.clock) == millis(applied.clock)) =>
             {
-                own
+                Some(own)
             }
-            _ => applied,
+            _ => None,
         };
+        let last = own.unwrap_or(applied);
         let source = (self.0.source)();
         let mut clock = last.at(source);
 
@@ -186,7 +214,10 @@ impl Clock {
         debug_assert!(clock >= last.clock, "the clock must not run backwards");
 
         self.0.state.lock().stamped = Some((term, Reading { clock, source }));
-        millis(clock)
+        Stamp {
+            clock: millis(clock),
+            follows_pause: own.is_none() || clock < last.at(source),
+        }
     }
 }
 
@@ -226,7 +257,7 @@ mod tests {
 
     use common::{protocol::Command, types::GrantLease};
     use raftnoded_base::engine::Memory;
-    use raftnoded_state::state_machine::{Applier, Author, Policy, Proposal, Upkeep};
+    use raftnoded_state::state_machine::{Applier, Author, Policy, Proposal};
 
     use super::*;
 
@@ -288,20 +319,20 @@ mod tests {
         // The source of the follower differs by ten minutes.
         follower.pass(600_000);
         leader.pass(7000);
-        follower.tick(leader.clock.stamp_in(1, false));
+        follower.tick(leader.clock.stamp_in(1, false).clock);
         follower.pass(9000);
         // The first entry of its term has no stamp.
         follower.clock.observe(7000);
-        assert_eq!(follower.clock.stamp_in(2, false), 16_000);
+        assert_eq!(follower.clock.stamp_in(2, false).clock, 16_000);
     }
 
     #[test]
     fn batches_that_overlap_lose_no_time() {
         let leader = Member::with_lease(HOUR);
-        let mut in_progress = leader.clock.stamp_in(1, false);
+        let mut in_progress = leader.clock.stamp_in(1, false).clock;
         for _ in 0..100 {
             leader.pass(5);
-            let next = leader.clock.stamp_in(1, true);
+            let next = leader.clock.stamp_in(1, true).clock;
             leader.pass(5);
             leader.tick(std::mem::replace(&mut in_progress, next));
         }
@@ -312,11 +343,11 @@ mod tests {
     fn the_time_that_commands_take_counts() {
         let leader = Member::with_lease(HOUR);
         for _ in 0..1000 {
-            let stamp = leader.clock.stamp_in(1, false);
+            let stamp = leader.clock.stamp_in(1, false).clock;
             leader.source.fetch_add(700, SeqCst);
             leader.tick(stamp);
         }
-        assert_eq!(leader.clock.stamp_in(1, false), 700);
+        assert_eq!(leader.clock.stamp_in(1, false).clock, 700);
     }
 
     #[test]
@@ -326,26 +357,42 @@ mod tests {
             // No majority accepts these stamps.
             for _ in 0..3 {
                 leader.pass(HOUR);
-                assert_eq!(leader.clock.stamp_in(1, false), counted);
+                assert_eq!(leader.clock.stamp_in(1, false).clock, counted);
             }
             assert_eq!(leader.clock.now(), 3 * HOUR, "tokens expire");
             leader.tick(counted);
             leader.pass(100);
             assert_eq!(leader.clock.now(), counted + 100);
-            assert_eq!(leader.clock.stamp_in(1, false), counted + 100);
+            assert_eq!(leader.clock.stamp_in(1, false).clock, counted + 100);
         }
+    }
+
+    #[test]
+    fn only_a_new_term_or_a_late_stamp_can_end_an_outage() {
+        let leader = Member::with_lease(2000);
+        let follows_pause = |term, pause| {
+            leader.pass(pause);
+            let stamp = leader.clock.stamp_in(term, false);
+            leader.tick(stamp.clock);
+            stamp.follows_pause
+        };
+        assert!(follows_pause(1, 10));
+        assert!(!follows_pause(1, 10));
+        assert!(follows_pause(1, HOUR));
+        assert!(!follows_pause(1, 10));
+        assert!(follows_pause(2, 10));
     }
 
     #[test]
     fn a_stamp_of_an_earlier_term_is_not_continued() {
         let member = Member::with_lease(2000);
         member.pass(5000);
-        assert_eq!(member.clock.stamp_in(1, false), 750);
+        assert_eq!(member.clock.stamp_in(1, false).clock, 750);
         member.pass(5000);
         // Another leader has made the same stamp.
         member.tick(750);
         member.pass(100);
-        assert_eq!(member.clock.stamp_in(3, false), 850);
+        assert_eq!(member.clock.stamp_in(3, false).clock, 850);
     }
 
     #[test]
@@ -353,7 +400,7 @@ mod tests {
         let leader = Member::new();
         leader.pass(HOUR);
         assert_eq!(leader.until_tick(), None);
-        assert_eq!(leader.clock.stamp_in(1, false), HOUR);
+        assert_eq!(leader.clock.stamp_in(1, false).clock, HOUR);
     }
 
     #[test]
@@ -363,7 +410,7 @@ mod tests {
         while let Some(pause) = leader.until_tick() {
             pauses.push(pause);
             leader.pass(pause + 1);
-            leader.tick(leader.clock.stamp_in(1, false));
+            leader.tick(leader.clock.stamp_in(1, false).clock);
             assert_eq!(leader.clock.now() * 1000, leader.source.load(SeqCst));
         }
         assert_eq!(leader.clock.now(), 120_001);

@@ -19,6 +19,7 @@ use raftnoded_base::{
     limits::PAGE_BYTES,
     process::failure::{DATA, Failure},
 };
+use raftnoded_raft::Date;
 use raftnoded_state::state_machine::{self, StoreError};
 use serde::Serialize;
 
@@ -32,6 +33,8 @@ use super::{
 pub(crate) struct Wanted<'a> {
     pub(crate) namespace: &'a str,
     pub(crate) has_settings: bool,
+    /// Whether keys have the TTL that they had in the state, instead of what is left of it today.
+    pub(crate) keeps_expired: bool,
     /// The places for a state that does not fit into memory.
     pub(crate) workplace: &'a Workplace,
 }
@@ -113,6 +116,14 @@ pub(super) fn print(
         .map_err(|error| rejected(error, source))?;
     let header = Line::header(namespace, None, revision).with_settings(settings.as_ref());
     write(output, &header).map_err(unwritable)?;
+
+    // A date before that of the state does not age it.
+    let today = if wanted.keeps_expired {
+        0
+    } else {
+        Date::default().millis()
+    };
+    let state = &state_machine::aged(state, today)?;
 
     // Write the keys, one page at a time.
     let mut list = List {

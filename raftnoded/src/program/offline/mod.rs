@@ -16,8 +16,7 @@
 //!
 //! This stays:
 //!
-//! - *The cluster's clock.* Keys and leases keep their remaining time, which starts with the first
-//!   start.
+//! - *The cluster's clock.* The time until the first start is an outage: leases pause, and TTLs and tokens run on.
 //! - *Histories and large changes* of a survivor.
 //! - *A secured cluster* stays secured. A restored one gets a new CA unless it is given one, so that tokens and
 //!   members of the old one are not valid for it.
@@ -175,6 +174,7 @@ pub(crate) fn init_beyond(
         store.unwrap_or_default(),
         u64::MAX,
         bump,
+        false,
     )?;
     drop(empty);
     draft.commit()?;
@@ -221,6 +221,7 @@ impl<'a> Plan<'a> {
                 header,
                 date: Date::default().millis(),
                 survived: None,
+                keeps_expired: false,
             },
             addresses: None,
             replaces: 0,
@@ -336,6 +337,7 @@ pub(crate) fn restore(
     store: Store,
     max_memory: u64,
     bump: Bump,
+    keeps_expired: bool,
 ) -> Result<Restored, Failure> {
     // Check the backup.
     let verified = match source {
@@ -353,6 +355,7 @@ pub(crate) fn restore(
 
     // Copy it.
     let mut plan = Plan::new(name, store, saved.cluster_id, saved.applied, bump)?;
+    plan.successor.keeps_expired = keeps_expired;
     plan.closed = saved
         .membership
         .is_some_and(|membership| is_closed(&membership));

@@ -52,8 +52,16 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
         let hash = backup(&file, Some(saved));
         let data_dir = directory.path().join("data");
         let draft = Draft::begin(&data_dir, None).unwrap();
-        let restored =
-            restore(&Source::from(&*file), &draft, "n1", kind, u64::MAX, by(100)).unwrap();
+        let restored = restore(
+            &Source::from(&*file),
+            &draft,
+            "n1",
+            kind,
+            u64::MAX,
+            by(100),
+            false,
+        )
+        .unwrap();
         draft.commit().unwrap();
         assert_eq!((restored.from, restored.saved), (7, Some(saved)));
         assert_eq!((restored.beyond, restored.may_fall), (120, true));

@@ -54,9 +54,18 @@ impl Accounts {
             None => self.load(replica, token)?,
         };
 
-        let now = replica.consensus.clock();
-        if account.ends.is_some_and(|ends| ends <= now) {
+        let Some(ends) = account.ends else {
+            return Ok(account);
+        };
+        let now = replica.consensus.ttl_time()?;
+        if ends <= *now.start() {
             Err(unauthenticated("the token has expired"))
+        } else if ends <= *now.end() {
+            let reason =
+                "the token has expired by this member's clock, which no majority has confirmed yet";
+            Err(Error::NoLeader {
+                reason: reason.to_owned(),
+            })
         } else {
             Ok(account)
         }

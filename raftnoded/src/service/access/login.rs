@@ -124,8 +124,10 @@ impl Logins {
                 return Err(Error::NoLeader { reason });
             }
             Claim::Certificate(hash) => {
-                let now = || replica.consensus.clock();
-                let is_known = || state_machine::has_token(&*replica.engine, &hash, false, now());
+                let is_known = || {
+                    let now = *replica.consensus.ttl_time()?.start();
+                    state_machine::has_token(&*replica.engine, &hash, false, now)
+                };
                 if !is_known()? {
                     catch_up.wait().await?;
                 }

@@ -204,6 +204,7 @@ fn name_of(upkeep: &Upkeep) -> &'static str {
         Upkeep::Advance { .. } | Upkeep::Decide { .. } => "large change",
         Upkeep::Sweep { .. } => "sweep replies",
         Upkeep::Jump { .. } => "jump of the date",
+        Upkeep::Reckon { .. } => "count outages",
         Upkeep::Evict { .. } => "evict",
         Upkeep::Continue => "next action",
     }

@@ -16,7 +16,7 @@
 //!
 //! # Time
 //!
-//! The cluster has two times. TTLs count on its *clock*, which stops during an outage. The *date* is wall-clock time.
+//! The cluster has two times. Its *clock* stops during an outage. The *date* is wall-clock time, and measures the outage.
 //! The state knows only the clock of its last log entry. So before a linearizable read hides a key that has expired
 //! since, the leader logs a *tick*: an entry that only carries the time. See [`Reading::hide_expired`].
 //!
@@ -332,6 +332,12 @@ impl Reads {
 
         let consensus = &self.replica.consensus;
         let index = confirmed(call, consensus.read_index(witness)).await?;
+        // The state at that index would show keys that have expired. The follower then passes its reads on.
+        if consensus.misses_outage() && state_machine::next_end(&*self.replica.engine)?.is_some() {
+            let reason = "the leader has not counted the last outage yet".to_owned();
+            return Err(Error::NoLeader { reason });
+        }
+
         let clock = consensus.clock();
         Ok(ReadIndex { index, clock })
     }
@@ -521,11 +527,14 @@ impl Reading<'_> {
         replying.await?
     }
 
-    /// Returns whether the state may be wrong about a key that expires at a date. It derives dates from the clock,
+    /// Returns whether the state may be wrong about a key that expires. It derives TTLs and dates from the clock,
     /// which falls behind during an outage, until a log entry corrects the difference.
     pub(crate) fn is_date_outdated(&self) -> Result<bool, Error> {
         let (state, date) = (&*self.replica.engine, self.replica.consensus.date());
-        Ok(!date.is_known() || state_machine::is_date_outdated(state, self.now(), date.millis())?)
+        let misses_outage = self.source == Source::Leader && self.replica.consensus.misses_outage();
+        Ok(!date.is_known()
+            || misses_outage
+            || state_machine::is_date_outdated(state, self.now(), date.millis())?)
     }
 
     /// Asks for a retry if the date has jumped, and the log does not say so yet. A read that names a past state by its

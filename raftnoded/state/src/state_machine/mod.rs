@@ -87,6 +87,7 @@ pub use apply::rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 
 pub use apply::upkeep::{
     evict::due_evictions,
+    outage::{Certainty, aged, due_reckoning, has_uncounted_outage, ttl_time},
     outcome::large_change_outcome,
     reclaim::has_dropped,
     relief::{Deleted, Holdings, caches_exceed, deleted, holdings, plan_relief},

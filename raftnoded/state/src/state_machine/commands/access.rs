@@ -36,7 +36,7 @@ pub struct Account {
     pub name: String,
     /// Its grants, with those of its roles.
     pub grants: Vec<Grant>,
-    /// When the token expires, by the clock.
+    /// When the token expires, by the [TTL time](crate::state_machine::ttl_time).
     pub ends: Option<u64>,
     /// The namespace of its etcd requests, if the token names one.
     pub etcd: Option<String>,
@@ -75,8 +75,8 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
     }))
 }
 
-/// Returns whether a token exists and has not expired at `now`. It is for a node that joins, or else for a
-/// client.
+/// Returns whether a token exists and has not expired at the [TTL time](crate::state_machine::ttl_time) `now`. It is for
+/// a node that joins, or else for a client.
 pub fn has_token(
     reader: &dyn Reader,
     hash: &TokenHash,
@@ -89,8 +89,9 @@ pub fn has_token(
     }))
 }
 
-/// Returns all users and roles, and the tokens that have not expired at `now`.
-pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineError> {
+/// Returns all users and roles, and the tokens that have not expired at a time of the clock.
+pub fn access_list(reader: &dyn Reader, clock: u64) -> Result<AccessList, EngineError> {
+    let now = time::Times::of(reader)?.ttl_time(clock);
     let mut list = AccessList::default();
 
     for found in scan(reader, keys::access(), false) {
@@ -238,7 +239,7 @@ pub(crate) fn create_token(
         user: create.user.clone(),
         label: create.label.clone(),
         ttl: create.ttl,
-        ends: create.ttl.map(|ttl| time::after(store.clock, ttl)),
+        ends: create.ttl.map(|ttl| time::after(store.ttl_time(), ttl)),
         etcd,
     };
     if let Some(ends) = token.ends {

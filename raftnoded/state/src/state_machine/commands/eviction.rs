@@ -94,7 +94,11 @@ fn choose(
         // Only the index of feature level 2 has sections for the keys that expire. Those keys go first, the earliest
         // one first. Otherwise take the oldest key.
         let section = match &firsts {
-            [Some((end, _)), Some((date, _)), _] if store.epoch.clock(*date) < *end => BY_DATE,
+            [Some((end, _)), Some((date, _)), _]
+                if store.times.ttl_time(store.times.epoch.clock(*date)) < *end =>
+            {
+                BY_DATE
+            }
             [Some(_), ..] => BY_END,
             [None, Some(_), _] => BY_DATE,
             [None, None, _] => BY_AGE,

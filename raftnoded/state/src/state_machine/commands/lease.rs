@@ -15,15 +15,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::types::{DeleteReply, DescribeLeaseReply, LeaseInfo, ListLeasesReply};
-use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::engine::{EngineError, RawKey, Reader};
 use raftnoded_base::limits::ETCD_LEASE_KEYS;
 
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EtcdLease, LeaseRecord, scan};
+use crate::state_machine::layout::time::{self, Times};
 use crate::state_machine::layout::user::Author;
-use crate::state_machine::layout::{lease, namespace, time};
+use crate::state_machine::layout::{lease, namespace};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write};
@@ -146,7 +147,7 @@ pub(crate) fn grant(store: &mut Store<'_>, ttl: Duration, etcd: Option<EtcdLease
         etcd,
     };
     lease::store(&mut store.batch, id, &lease);
-    let due = Key::Deadline(lease.ends, Due::Lease(id)).encode();
+    let due = deadline(store.times, id, lease.ends);
     store.batch.put(due, &[][..]);
     info(id, &lease, store.clock)
 }
@@ -188,19 +189,40 @@ pub(crate) fn end(
 }
 
 fn end_at(store: &mut Store<'_>, id: u64, lease: &mut LeaseRecord, ends: u64) {
-    let due = |at| Key::Deadline(at, Due::Lease(id)).encode();
-    store.batch.delete(due(lease.ends));
+    let times = store.times;
+    store.batch.delete(deadline(times, id, lease.ends));
     lease.ends = ends;
-    store.batch.put(due(ends), &[][..]);
+    store.batch.put(deadline(times, id, ends), &[][..]);
     lease::store(&mut store.batch, id, lease);
+}
+
+/// Returns the place of a lease among the deadlines. It ends by the clock, but that index is in TTL time.
+fn deadline(times: Times, id: u64, ends: u64) -> RawKey {
+    Key::Deadline(times.ttl_time(ends), Due::Lease(id)).encode()
+}
+
+/// Moves the deadlines of all leases past an outage, which the TTL time has counted since `before`.
+pub(crate) fn outlast(store: &mut Store<'_>, before: Times) -> Result<(), EngineError> {
+    let leases = record::read_all(&store.batch, keys::all(keys::LEASE), |key, stored| {
+        let Key::Lease(id) = key else {
+            return Err(record::corrupt(key, "it is among the leases"));
+        };
+        Ok((id, record::decode::<LeaseRecord>(key, stored)?.ends))
+    });
+
+    let after = store.times;
+    for (id, ends) in leases.collect::<Result<Vec<_>, _>>()? {
+        store.batch.delete(deadline(before, id, ends));
+        store.batch.put(deadline(after, id, ends), &[][..]);
+    }
+    Ok(())
 }
 
 /// Removes a lease without entries.
 pub(crate) fn forget(store: &mut Store<'_>, id: u64) -> Result<(), EngineError> {
     let lease = lease::require(&store.batch, id)?;
-    store
-        .batch
-        .delete(Key::Deadline(lease.ends, Due::Lease(id)).encode());
+    let due = deadline(store.times, id, lease.ends);
+    store.batch.delete(due);
     store.batch.delete(Key::Lease(id).encode());
     if let Some(etcd) = lease.etcd {
         store.batch.delete(etcd.key().encode());

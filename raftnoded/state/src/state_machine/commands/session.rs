@@ -13,7 +13,7 @@ pub(crate) fn open(store: &mut Store<'_>, ttl: Duration) -> u64 {
         owner: store.author.user,
         ttl,
         used: store.clock,
-        due: time::after(store.clock, ttl),
+        due: time::after(store.ttl_time(), ttl),
         low: 1,
         saved: 0,
     };

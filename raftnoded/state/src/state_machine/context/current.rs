@@ -10,7 +10,7 @@ use crate::state_machine::layout::globals::{clock, level};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Policy;
 use crate::state_machine::layout::record;
-use crate::state_machine::layout::time::Epoch;
+use crate::state_machine::layout::time::Times;
 use crate::state_machine::layout::user::Author;
 
 /// The source of a write. It decides whether the write [claims](record::EntryHead::is_claimed) its key.
@@ -38,7 +38,9 @@ pub(crate) struct Context<'a> {
     stored_clock: u64,
     /// The date of the entry, in milliseconds since 1970.
     pub date: u64,
-    pub epoch: Epoch,
+    pub times: Times,
+    /// The outage that ends with the entry, if the leader reports one.
+    pub outage: u64,
     pub level: FeatureLevel,
     /// The leader's policy for the command.
     pub policy: Policy,
@@ -63,7 +65,8 @@ impl<'a> Context<'a> {
             clock,
             stored_clock: clock,
             date: 0,
-            epoch: Epoch::of(base)?,
+            times: Times::of(base)?,
+            outage: 0,
             level: level(base)?,
             policy: Policy::default(),
             author: Author::default(),
@@ -84,6 +87,11 @@ impl<'a> Context<'a> {
     /// Returns whether the feature level of the state has a feature.
     pub(crate) fn has(&self, feature: Feature) -> bool {
         feature.at_level(self.level)
+    }
+
+    /// Returns the [TTL time](crate::state_machine::layout::time) of the entry.
+    pub(crate) fn ttl_time(&self) -> u64 {
+        self.times.ttl_time(self.clock)
     }
 
     /// Writes the clock to the batch, where reads look for it.

@@ -26,7 +26,7 @@ use super::current::Context;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Upkeep;
-use crate::state_machine::layout::time::{self, Epoch};
+use crate::state_machine::layout::time::{self, Epoch, Times};
 use crate::state_machine::layout::{deadlines, record};
 
 /// The error of the epoch up to which a read ignores it. A member's copy of the clock is late by one commit.
@@ -88,7 +88,7 @@ fn are_apart(date: u64, other: u64) -> bool {
 
 /// Returns the step that reports a jump that the caller has seen, unless the state already has the new date.
 pub fn due_jump(reader: &dyn Reader, clock: u64, date: u64) -> Result<Option<Upkeep>, EngineError> {
-    let from = record::find::<Epoch>(reader, Key::Epoch)?.map(|it| it.date(clock));
+    let from = record::find::<Times>(reader, Key::Epoch)?.map(|times| times.epoch.date(clock));
     Ok(from
         .filter(|from| are_apart(*from, date))
         .map(|from| Upkeep::Jump { from }))
@@ -96,7 +96,7 @@ pub fn due_jump(reader: &dyn Reader, clock: u64, date: u64) -> Result<Option<Upk
 
 /// Returns whether the state misjudges a key with a date, until another log entry corrects the epoch.
 pub fn is_date_outdated(reader: &dyn Reader, clock: u64, date: u64) -> Result<bool, EngineError> {
-    let Some(epoch) = record::find::<Epoch>(reader, Key::Epoch)? else {
+    let Some(Times { epoch, .. }) = record::find(reader, Key::Epoch)? else {
         return Ok(false);
     };
     let error = epoch.date(clock).abs_diff(date);
@@ -138,23 +138,24 @@ pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), 
     let clock_before = cx.clock;
     cx.clock = clock_before.max(now);
     cx.date = date;
+    cx.outage = cx.times.outage(cx.clock, date);
     if !cx.has(Feature::Dates) {
         return Ok(());
     }
 
     // Usually the date has advanced with the clock, so the epoch stays.
-    let expected = cx.epoch.date(cx.clock);
+    let expected = cx.times.epoch.date(cx.clock);
     if (expected..=expected.saturating_add(DATE_JITTER_MS)).contains(&date) {
         return Ok(());
     }
 
     // An earlier date would revive the keys that have expired but are still stored. So it must wait for their removal.
-    let reached = cx.epoch.date(clock_before);
+    let reached = cx.times.epoch.date(clock_before);
     let must_wait =
         date < reached && deadlines::first_date(&cx.batch)?.is_some_and(|first| first <= reached);
 
     // Note a large difference, except in the first entry with this feature, which has no earlier date to compare with.
-    if are_apart(date, expected) && cx.epoch != Epoch::default() {
+    if are_apart(date, expected) && cx.times.epoch != Epoch::default() {
         match date.checked_sub(expected) {
             Some(millis) => note_gap(cx, millis)?,
             None => note_jump(cx, expected)?,
@@ -162,8 +163,8 @@ pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), 
     }
 
     let date = if must_wait { reached } else { date };
-    cx.epoch = Epoch(date.wrapping_sub(cx.clock).cast_signed());
-    record::put(&mut cx.batch, Key::Epoch, &cx.epoch);
+    cx.times.epoch = Epoch(date.wrapping_sub(cx.clock).cast_signed());
+    record::put(&mut cx.batch, Key::Epoch, &cx.times);
     Ok(())
 }
 

@@ -9,28 +9,27 @@ use super::{
     globals::clock,
     keys::{self, Due, Key},
     record::{self, scan},
-    time::Epoch,
+    time::{Epoch, Times},
 };
 
-/// An index of deadlines. Dates have their own, because an outage moves them against the clock.
+/// An index of deadlines. Dates have their own, because they move against the [TTL time](super::time) when the wall clocks
+/// are set.
 #[derive(Clone, Copy)]
 pub(crate) enum Index {
-    Clock,
+    Ttls,
     Dates,
 }
 
 impl Index {
     /// Returns the indexes, each with its own time at which the clock was zero.
     pub(crate) fn both(reader: &dyn Reader) -> Result<[(Self, Epoch); 2], EngineError> {
-        Ok([
-            (Self::Clock, Epoch::default()),
-            (Self::Dates, Epoch::of(reader)?),
-        ])
+        let times = Times::of(reader)?;
+        Ok([(Self::Ttls, times.ttl_epoch()), (Self::Dates, times.epoch)])
     }
 
     pub(crate) fn swept(self) -> Key<'static> {
         match self {
-            Self::Clock => Key::Swept,
+            Self::Ttls => Key::Swept,
             Self::Dates => Key::SweptDates,
         }
     }
@@ -38,7 +37,7 @@ impl Index {
     /// Returns the deadlines from a time on, earliest first.
     fn scan(self, reader: &dyn Reader, from: u64) -> Result<Scan<'_>, EngineError> {
         let range = match (self, record::find(reader, self.swept())?) {
-            (Self::Clock, swept) => keys::since(keys::DEADLINE, from.max(swept.unwrap_or(0))),
+            (Self::Ttls, swept) => keys::since(keys::DEADLINE, from.max(swept.unwrap_or(0))),
             (Self::Dates, Some(swept)) => keys::since(keys::DATE, from.max(swept)),
             // No key has ever had a date.
             (Self::Dates, None) => return Ok(Box::new(std::iter::empty())),

@@ -32,7 +32,7 @@ use super::{
     keys::Key,
     lease,
     record::{self, EntryHead, Life},
-    time::Epoch,
+    time::{Epoch, Times},
 };
 
 /// A stored entry. It may have expired.
@@ -116,7 +116,7 @@ impl Found {
         Ok(Some(Self::read(reader, key, stored)?))
     }
 
-    /// Decodes the record of an entry. It uses `reader` only to find the [end](end_of) of a lease or a date.
+    /// Decodes the record of an entry. It uses `reader` only to find its [end](end_of).
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
         Ok(Self {
@@ -369,7 +369,7 @@ pub(crate) fn decode_filter(key: Key<'_>, value: &[u8]) -> Result<FilterRecord, 
 pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, EngineError> {
     match life {
         Life::Forever => Ok(None),
-        Life::Until(end) => Ok(Some(end)),
+        Life::Until(end) => Ok(Some(Times::of(reader)?.ttl_epoch().clock(end))),
         // The epoch is the date at which the clock was zero, so it converts a date to a time of the clock.
         Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
         // A missing lease has ended.

@@ -72,6 +72,8 @@ pub(crate) enum Feature {
     ExactMerges,
     /// A purge follows a key through its moves, and no undo copies a value from behind a move that its user cannot see.
     PrivateMoves,
+    /// TTLs and tokens run on during an outage.
+    CountedOutages,
 }
 
 impl Feature {
@@ -94,7 +96,11 @@ impl Feature {
             Self::Owners | Self::LruCaches | Self::LastingHistories => 3,
             Self::BitmapValues | Self::LeasedUndo | Self::KeptParts => 4,
             Self::Moves | Self::TracedParts | Self::LargeStores | Self::ValueFiles => 5,
-            Self::WholeActions | Self::Claims | Self::ExactMerges | Self::PrivateMoves => 6,
+            Self::WholeActions
+            | Self::Claims
+            | Self::ExactMerges
+            | Self::PrivateMoves
+            | Self::CountedOutages => 6,
         };
         level >= first_level
     }

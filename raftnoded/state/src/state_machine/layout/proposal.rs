@@ -166,12 +166,19 @@ pub enum Upkeep {
     /// Applies the next of the [`Actions`](common::protocol::Actions) in an earlier entry. The leader appends these
     /// entries together with that one. See [`continuations`].
     Continue,
+    /// Precedes the first writes after an outage, and reports whether the date can measure the next one.
+    Reckon {
+        /// Whether an outage has ended. It is as long as the date of this entry is ahead of that of the state.
+        is_outage: bool,
+        /// Whether no single wrong clock can have decided the date of this entry, and of those that follow.
+        is_date_certain: bool,
+    },
 }
 
 impl Upkeep {
     /// Returns the log entry, without time and date. See [`stamp`].
     pub fn encode(&self) -> Vec<u8> {
-        let since = match *self == Self::Continue {
+        let since = match matches!(self, Self::Continue | Self::Reckon { .. }) {
             true => Since::RELEASE_7,
             false => Since::BASE,
         };

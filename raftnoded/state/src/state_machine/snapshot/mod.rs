@@ -20,6 +20,7 @@
 mod backup;
 pub(super) mod digest;
 mod excerpt;
+mod successor;
 mod writer;
 
 use std::{
@@ -34,13 +35,12 @@ use common::{
 };
 use raftnoded_base::engine::{Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError};
 
-use crate::state_machine::commands::schedule;
-use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};
 use crate::state_machine::layout::keys::{self, Key};
-use crate::state_machine::layout::{record, time::Epoch};
+use crate::state_machine::layout::{record, time::Times};
 pub use common::snapshot::{FormatError, Header, Summary};
 pub use excerpt::Excerpt;
+pub use successor::Successor;
 pub use writer::SnapshotWriter;
 
 /// Returns the header for the state in `view`.
@@ -154,7 +154,11 @@ pub fn date_of_snapshot(stream: impl Read) -> Result<Option<u64>, SnapshotError>
         }
         match key.cmp(&Key::Epoch) {
             Ordering::Less => {}
-            Ordering::Equal => return Ok(Some(record::decode::<Epoch>(key, &value)?.date(clock))),
+            Ordering::Equal => {
+                return Ok(Some(
+                    record::decode::<Times>(key, &value)?.epoch.date(clock),
+                ));
+            }
             Ordering::Greater => break,
         }
     }
@@ -226,32 +230,9 @@ pub fn load_draft(
 
     let check = |(key, value): Record| {
         check_record(&key, &value)?;
-        Ok((key, value))
+        Ok(Some((key, value)))
     };
     fill(reader, &header, check, |records| draft.load(records))
-}
-
-/// A new cluster that starts with the state of another one. Its schedules are paused.
-pub struct Successor {
-    /// The header of its first state.
-    pub header: Header,
-    /// The date at which it starts.
-    pub date: u64,
-    /// After a recovery, the last revision of the surviving member, whose histories it continues. With `None`, its
-    /// histories start at `date`.
-    pub survived: Option<u64>,
-}
-
-impl Successor {
-    /// Returns the revision of its first state. All of its own changes have higher ones.
-    pub fn beyond(&self) -> u64 {
-        self.header.applied.map_or(0, |position| position.index)
-    }
-
-    fn adapt(&self, record: Record) -> Record {
-        let record = schedule::paused(record);
-        history::for_new_cluster(record, self.beyond(), self.date, self.survived)
-    }
 }
 
 /// Replaces the content of `engine` with a snapshot, as the first state of another cluster. See [`restore`].
@@ -264,28 +245,30 @@ pub fn restore_as(
     successor: &Successor,
 ) -> Result<Summary, SnapshotError> {
     let reader = read(stream)?;
-    let adapt = |record| Ok(successor.adapt(record));
+    let mut adapter = successor.adapter();
+    let adapt = |record| Ok(adapter.adapt(record));
     let (_, summary) = fill(reader, &successor.header, adapt, |records| {
         engine.replace(records)
     })?;
     Ok(summary)
 }
 
-/// Passes the records of `header` and then those of the stream to `load`. `change` may alter or reject each of the latter.
+/// Passes the records of `header` and then those of the stream to `load`. `change` may alter, omit or reject each of the latter.
 fn fill(
     mut reader: SnapshotReader<impl Read>,
     header: &Header,
-    change: impl Fn(Record) -> Result<Record, FormatError>,
+    mut change: impl FnMut(Record) -> Result<Option<Record>, FormatError>,
     load: impl FnOnce(&mut dyn Iterator<Item = Result<Record, Aborted>>) -> Result<(), ReplaceError>,
 ) -> Result<(Header, Summary), SnapshotError> {
     // The engine knows nothing of the format. So it only learns that the source has aborted, and the reason stays here.
     let mut format_error = None;
-    let from_stream = (&mut reader).map(|record| {
+    let from_stream = (&mut reader).filter_map(|record| {
         let record = record.and_then(|(key, value)| change((key[..].into(), value)));
-        record.map_err(|error| {
+        let record = record.map_err(|error| {
             format_error = Some(error);
             Aborted
-        })
+        });
+        record.transpose()
     });
 
     // The keys of the header precede all others, so the engine gets all records in key order.
@@ -332,10 +315,12 @@ pub fn copy_as(
     let (mut encoder, first) = SnapshotEncoder::new(&successor.header).map_err(format)?;
     output.write_all(&first)?;
 
+    let mut adapter = successor.adapter();
     for record in &mut reader {
         let (key, value) = record.map_err(format)?;
-        let (key, value) = successor.adapt((key[..].into(), value));
-        if let Some(block) = encoder.push(&key, &value).map_err(format)? {
+        if let Some((key, value)) = adapter.adapt((key[..].into(), value))
+            && let Some(block) = encoder.push(&key, &value).map_err(format)?
+        {
             output.write_all(&block)?;
         }
     }

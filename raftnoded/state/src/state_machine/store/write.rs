@@ -477,7 +477,7 @@ pub(crate) fn life(
     before: Option<Life>,
     settings: &NamespaceSettings,
 ) -> Result<Life, StoreError> {
-    let until = |ttl| Life::Until(time::after(store.clock, ttl));
+    let until = |ttl| Life::Until(time::after(store.ttl_time(), ttl));
     let default = || settings.default_ttl.map_or(Life::Forever, until);
 
     Ok(match lifetime {

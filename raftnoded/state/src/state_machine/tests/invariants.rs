@@ -24,7 +24,7 @@ use super::{
                 self, DroppedRecord, EntryHead, GranteeRecord, LeaseRecord, Life, NamespaceRecord,
                 SessionRecord, TokenRecord,
             },
-            time::Epoch,
+            time::Times,
         },
     },
     *,
@@ -39,7 +39,7 @@ struct Walk {
     next_id: u32,
     clock: u64,
     swept: u64,
-    epoch: Epoch,
+    times: Times,
     swept_dates: Option<u64>,
     namespaces: BTreeMap<String, NamespaceRecord>,
     dropped: BTreeMap<u32, DroppedRecord>,
@@ -91,7 +91,10 @@ pub(super) fn check(reader: &dyn Reader) {
     let walk = read(reader);
     let now = applied(reader).unwrap().map_or(0, |at| at.index);
     assert_eq!(clock(reader).unwrap(), walk.clock);
-    assert!(walk.swept <= walk.clock, "swept beyond the clock");
+    assert!(
+        walk.swept <= walk.times.ttl_time(walk.clock),
+        "swept beyond the clock"
+    );
     check_names(&walk);
     for (place, (head, _)) in &walk.entries {
         let live = walk.names.contains_key(&place.0);
@@ -159,7 +162,7 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::NextNamespaceId => walk.next_id = number(key, &value),
             Key::Clock => walk.clock = record::decode(key, &value).unwrap(),
             Key::Swept => walk.swept = record::decode(key, &value).unwrap(),
-            Key::Epoch => walk.epoch = record::decode(key, &value).unwrap(),
+            Key::Epoch => walk.times = record::decode(key, &value).unwrap(),
             Key::SweptDates => walk.swept_dates = record::find(reader, key).unwrap(),
             Key::Jumps
             | Key::LargeChanges
@@ -404,7 +407,7 @@ fn check_lives(walk: &Walk) {
     assert_eq!(walk.dated, dated);
     assert_eq!(walk.leased, leased);
     let ends: BTreeMap<u64, u64> = (walk.leases.iter())
-        .map(|(id, lease)| (*id, lease.ends))
+        .map(|(id, lease)| (*id, walk.times.ttl_time(lease.ends)))
         .collect();
     assert_eq!(walk.due_leases, ends);
     for (id, lease) in &walk.leases {
@@ -624,8 +627,8 @@ fn check_counts(walk: &Walk, reader: &dyn Reader) {
             stored = (stored.0 + 1, stored.1 + size);
             let ended = match head.life {
                 Life::Forever | Life::EtcdLease { .. } => false,
-                Life::Until(end) => end <= walk.clock,
-                Life::Date(date) => date <= walk.epoch.date(walk.clock),
+                Life::Until(end) => end <= walk.times.ttl_time(walk.clock),
+                Life::Date(date) => date <= walk.times.epoch.date(walk.clock),
                 Life::Lease(id) => walk.leases[&id].ends <= walk.clock,
             };
             if !ended {

@@ -23,6 +23,7 @@ mod live;
 mod model;
 mod moments;
 mod moves;
+mod outages;
 mod proposal;
 mod random;
 mod recent;
@@ -253,6 +254,7 @@ fn successor(index: u64, date: u64) -> Successor {
         },
         date,
         survived: None,
+        keeps_expired: false,
     }
 }
 

@@ -11,6 +11,7 @@ fn salvage(live: &Live, choice: Choice) -> (Vec<u64>, String) {
     let wanted = Wanted {
         namespace: "default",
         has_settings: false,
+        keeps_expired: true,
         workplace: &Workplace(Vec::new()),
     };
     let mut output = Vec::new();

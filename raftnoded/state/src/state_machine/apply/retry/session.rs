@@ -324,9 +324,9 @@ pub(crate) fn expire(
     // Replace the deadline in the index with the one that follows from the last use.
     let due = |at| Key::Deadline(at, Due::Session(id)).encode();
     store.batch.delete(due(session.due));
-    session.due = time::after(session.used, session.ttl);
+    session.due = store.times.ttl_time(time::after(session.used, session.ttl));
 
-    if session.due <= store.clock {
+    if session.due <= store.ttl_time() {
         remove_replies(store, sessions, id, &session, small.present, SESSION_WINDOW)?;
         store.batch.delete(key.encode());
     } else {

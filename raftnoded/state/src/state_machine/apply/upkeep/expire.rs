@@ -53,7 +53,7 @@ fn sweep(
             Due::Entry(id, key) => {
                 // A key that an undo has locked gets more time, because its owner cannot renew it.
                 let postponed = match index {
-                    Index::Clock => postpone::instead_of_expiry(store, (id, key), at)?,
+                    Index::Ttls => postpone::instead_of_expiry(store, (id, key), at)?,
                     Index::Dates => None,
                 };
                 match postponed {

@@ -11,12 +11,14 @@
 //! | [`sweep`] | Blanks kept replies that have erased values. |
 //! | [`reclaim`] | Removes the records of deleted namespaces and collections, and expired replies. |
 //! | [`expire`] | Removes expired entries, leases, sessions and tokens. |
+//! | [`outage`] | Lets TTLs and tokens run on through an outage. |
 //! | [`advance`] | Applies the next piece of a large change. |
 //! | [`outcome`] | Keeps the reply of a large change for its client. |
 
 mod advance;
 pub(crate) mod evict;
 mod expire;
+pub(crate) mod outage;
 pub(crate) mod outcome;
 pub(crate) mod reclaim;
 pub(crate) mod relief;
@@ -47,6 +49,10 @@ pub(super) fn run(
         Upkeep::Evict { namespace, bytes } => evict::keep_up(store, namespace, bytes),
         Upkeep::Sweep { revision } => sweep::sweep(store, revision),
         Upkeep::Jump { from } => date::note_jump(cx, from),
+        Upkeep::Reckon {
+            is_outage,
+            is_date_certain,
+        } => outage::reckon(store, is_outage, is_date_certain),
         Upkeep::Advance { revision, limit } => advance::advance(store, revision, limit),
         Upkeep::Decide {
             revision,

@@ -42,8 +42,10 @@ pub(crate) fn start_in(reader: &dyn Reader, namespace: &str) -> Result<Option<u6
     large.map_or(Ok(None), |large| start_of(reader, large))
 }
 
-fn new_end(start: u64, clock: u64) -> u64 {
-    clock.saturating_add(MIN_REPRIEVE_MS.max(clock.saturating_sub(start)))
+/// Returns the TTL time until which a key lives on, for a large change that has started at this time of the clock.
+fn new_end(store: &Store<'_>, start: u64) -> u64 {
+    let reprieve = MIN_REPRIEVE_MS.max(store.clock.saturating_sub(start));
+    store.ttl_time().saturating_add(reprieve)
 }
 
 /// Postpones a key whose TTL ends at `end`, if a large change has kept its owner away. Returns the bytes that this has
@@ -56,9 +58,9 @@ pub(crate) fn instead_of_expiry(
     let mut holders = store.locks.holders().iter();
     let large = holders.find(|large| large.has_key(id, key));
     let start = large.map_or(Ok(None), |large| start_of(&store.batch, large))?;
-    // A key that had expired before must not return.
-    let start = start.filter(|start| *start < end);
-    let until = start.map(|start| new_end(start, store.clock));
+    // A key that had expired before, or that an outage has outlasted, must not return.
+    let start = start.filter(|start| store.times.ttl_time(*start) < end);
+    let until = start.map(|start| new_end(store, start));
     until
         .map(|until| write::postpone(store, id, key, until))
         .transpose()
@@ -73,7 +75,7 @@ pub(crate) fn before_change(
 ) -> Result<(), EngineError> {
     let life = lookup::find(store, Key::Entry(id, key))?.map(|found| found.head.life);
     if let Some(Life::Until(end)) = life
-        && end <= store.clock
+        && end <= store.ttl_time()
     {
         instead_of_expiry(store, (id, key), end)?;
     }
@@ -94,8 +96,11 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
             (*until, (next, keys::all(keys::DEADLINE).1))
         }
         Task::Delete(_) | Task::Plan(_) | Task::Restore(_) => (
-            new_end(start, store.clock),
-            keys::since(keys::DEADLINE, start.saturating_add(1)),
+            new_end(store, start),
+            keys::since(
+                keys::DEADLINE,
+                store.times.ttl_time(start).saturating_add(1),
+            ),
         ),
     };
 
@@ -117,7 +122,7 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
             && large.has_key(id, key)
         {
             // Never postpone to a time in the past, because expiry does not look before its last sweep.
-            bytes += write::postpone(store, id, key, until.max(store.clock))?;
+            bytes += write::postpone(store, id, key, until.max(store.ttl_time()))?;
         }
     }
 

@@ -229,7 +229,7 @@ impl PastEntry {
         let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|end| end <= store.clock);
         // As a TTL, a date would be postponed.
         if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {
-            life = Life::Until(store.clock);
+            life = Life::Until(store.ttl_time());
         }
 
         if let Some(kept) = &self.kept {

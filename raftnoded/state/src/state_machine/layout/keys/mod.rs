@@ -84,7 +84,7 @@ table! {
     [0x00, 0x03] NextNamespaceId => "next namespace id";
     /// The clock of the cluster, in milliseconds.
     [0x00, 0x04] Clock => "clock";
-    /// The time before which there are no deadlines, in milliseconds.
+    /// The TTL time before which there are no deadlines, in milliseconds.
     [0x00, 0x05] Swept => "end of expiry";
     /// The totals of the replies to single writes: `Outcomes`.
     [0x00, 0x06] Outcomes => "totals of single replies";
@@ -98,7 +98,7 @@ table! {
     [0x00, 0x0a] RecentReclaimed => "end of reclaimed replies";
     /// The size of all scripts.
     [0x00, 0x0b] ScriptBytes => "size of the scripts";
-    /// The date minus the clock, in milliseconds, as an `i64`.
+    /// How far the date and the TTL time are ahead of the clock: `Times`.
     [0x00, 0x10] Epoch => "epoch";
     /// The date before which there is no [`Key::Date`], in milliseconds.
     [0x00, 0x11] SweptDates => "end of expiry by date";

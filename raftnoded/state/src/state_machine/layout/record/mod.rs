@@ -95,7 +95,7 @@ impl EntryHead {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Life {
     Forever,
-    /// At this time of the clock.
+    /// At this [TTL time](super::time).
     Until(u64),
     /// Together with this lease.
     Lease(u64),
@@ -215,7 +215,7 @@ pub struct TokenRecord {
     pub user: Option<String>,
     pub label: String,
     pub ttl: Option<Duration>,
-    /// When it expires, by the clock.
+    /// When it expires, by the [TTL time](super::time).
     pub ends: Option<u64>,
     /// The namespace of its etcd requests, if it names one.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
