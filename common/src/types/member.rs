@@ -186,8 +186,21 @@ pub struct MemberDetails {
     /// Its alarms and notices, each with a code and a remedy.
     #[cfg_attr(feature = "json", schema(inline))]
     pub problems: Vec<Problem>,
-    /// Whether it has named a replica to a Redis client since its start. The leader then reports the role `slave`.
+    /// Whether it has named a replica to a Redis client since its start. The replica then reports the role `slave`.
     pub has_redis_readers: bool,
+    /// The master that it names to Redis clients, once it has been used as a Sentinel.
+    #[cfg_attr(feature = "json", schema(inline))]
+    pub redis_master: Option<RedisMaster>,
+}
+
+/// A choice of the master for Redis clients. All members adopt the greatest one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
+pub struct RedisMaster {
+    /// The number of earlier choices.
+    pub epoch: u64,
+    /// The id of the member.
+    pub id: u64,
 }
 
 /// A file system.

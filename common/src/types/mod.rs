@@ -46,7 +46,7 @@ pub use collection::*;
 pub use command::*;
 pub use history::*;
 pub use member::{
-    AddMemberRequest, Disk, Formats, Lag, Leader, Member, MemberDetails, MemberStatus,
+    AddMemberRequest, Disk, Formats, Lag, Leader, Member, MemberDetails, MemberStatus, RedisMaster,
     RemoveMemberRequest, Role, SetMemberRequest, SnapshotTransfer, TransferDirection,
     TransferLeaderRequest,
 };

@@ -18,7 +18,7 @@ use common::{
     client::{Observer, Report},
     protocol::ListTopics,
     transport::Credentials,
-    types::{Member, NodeId},
+    types::{Member, NodeId, RedisMaster},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
@@ -59,10 +59,10 @@ impl Other {
         self.report.as_deref().filter(|_| has_replied)
     }
 
-    /// Returns whether it is fit to keep clients, once that is known.
+    /// Returns whether it is fit to keep clients, if a recent request has found that out.
     pub(crate) fn is_fit(&self) -> Option<bool> {
         let is_fit = |it: &Report| it.status.ready && it.details.unfit.is_none();
-        self.answered.map(|_| self.current().is_some_and(is_fit))
+        self.is_recent().then(|| self.current().is_some_and(is_fit))
     }
 
     fn is_recent(&self) -> bool {
@@ -79,6 +79,7 @@ pub(crate) struct Census {
     observers: Mutex<HashMap<String, Observer>>,
     others: watch::Sender<BTreeMap<NodeId, Other>>,
     has_redis_readers: AtomicBool,
+    redis_master: Mutex<Option<RedisMaster>>,
 }
 
 impl Census {
@@ -89,6 +90,7 @@ impl Census {
             observers: Mutex::default(),
             others: watch::Sender::default(),
             has_redis_readers: AtomicBool::new(false),
+            redis_master: Mutex::default(),
         }
     }
 
@@ -99,6 +101,16 @@ impl Census {
 
     pub(crate) fn has_redis_readers(&self) -> bool {
         self.has_redis_readers.load(Relaxed)
+    }
+
+    /// Adopts a choice of the master for Redis clients, unless this member has a later one. Its status has the result.
+    pub(crate) fn adopt_redis_master(&self, choice: Option<RedisMaster>) {
+        let mut adopted = self.redis_master.lock();
+        *adopted = choice.max(*adopted);
+    }
+
+    pub(crate) fn redis_master(&self) -> Option<RedisMaster> {
+        *self.redis_master.lock()
     }
 
     /// Returns a client for another member, with the rights of this one.

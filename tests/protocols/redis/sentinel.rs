@@ -119,13 +119,33 @@ async fn clients_with_sentinels_survive_lost_members() {
     }
 }
 
+/// node-redis listens to the first Sentinel, which is the master in the last round.
+#[tokio::test]
+#[ignore = "test-clients: needs Node.js"]
+async fn clients_with_sentinels_leave_a_master_that_hangs() {
+    let mut cluster = Cluster::start(&[]).await;
+    let mut writers = [
+        ("ioredis", "sentinel_ioredis.mjs"),
+        ("node-redis", "sentinel_node_redis.mjs"),
+    ]
+    .map(|(name, file)| Writer::start(&cluster, name, file));
+
+    for index in by_id(&cluster).await.into_iter().rev() {
+        more_writes(&mut writers).await;
+        cluster.member(index).pause();
+        more_writes(&mut writers).await;
+        cluster.member(index).resume();
+        cluster.settled().await;
+    }
+}
+
 /// Returns the address that a Sentinel names, with a space before the port.
 fn master(sentinel: &mut Client) -> String {
     let reply = sentinel.run("SENTINEL get-master-addr-by-name shop");
     reply.trim_matches(['[', ']']).to_owned()
 }
 
-/// Returns the indices of three members in the order of their ids. The last working one is the replica.
+/// Returns the indices of three members in the order of their ids. The last one is the first master.
 async fn by_id(cluster: &Cluster) -> [usize; 3] {
     let mut members = [(0, 0); 3];
     for (index, member) in members.iter_mut().enumerate() {
@@ -135,20 +155,24 @@ async fn by_id(cluster: &Cluster) -> [usize; 3] {
     members.map(|(_, index)| index)
 }
 
-async fn a_sentinel_outlives_its_master() {
-    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
-    let addresses = [0, 1, 2].map(|it| cluster.address(it).replace(':', " "));
-    let mut sentinels = [0, 1, 2].map(|it| Client::connect(cluster.address(it)));
-    let [asked, hung, _] = by_id(&cluster).await;
-    wait_for("each master names the other one", async || {
-        replica(&mut sentinels[asked])?;
-        let named = sentinels.each_mut().map(master);
-        (named[asked] == addresses[hung] && named[hung] == addresses[asked]).then_some(())
+/// Waits until all these members name one as the master.
+async fn await_master(cluster: &Cluster, asked: &[usize], expected: usize) {
+    let address = cluster.address(expected).replace(':', " ");
+    let names_it = |index: &usize| master(&mut Client::connect(cluster.address(*index))) == address;
+    wait_for("the Sentinels name the master", async || {
+        asked.iter().all(names_it).then_some(())
     })
     .await;
+}
 
-    // The third member is the replica, so the last master names itself.
-    let (old, new) = (&addresses[hung], &addresses[asked]);
+async fn all_sentinels_name_one_master_until_it_fails() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    let all = by_id(&cluster).await;
+    let [asked, next, hung] = all;
+    await_master(&cluster, &all, hung).await;
+
+    let [own, new, old] = all.map(|it| cluster.address(it).replace(':', " "));
     let mut subscribers = ["SUBSCRIBE +switch-master", "PSUBSCRIBE [-+]sdown"].map(|subscribe| {
         let mut client = Client::connect(cluster.address(asked));
         client.run(subscribe);
@@ -160,14 +184,31 @@ async fn a_sentinel_outlives_its_master() {
     for (client, expected) in subscribers.iter_mut().zip([switch, down]) {
         while client.receive() != expected {}
     }
+
+    // The former master returns as the replica.
+    let mut subscriber = Client::connect(cluster.address(asked));
+    subscriber.run("PSUBSCRIBE +*");
     cluster.member(hung).resume();
-    wait_for("it names another member again", async || {
-        (master(&mut sentinels[asked]) != *new).then_some(())
-    })
-    .await;
+    let added = |replica: &str| {
+        let name = replica.replace(' ', ":");
+        format!("[pmessage +* +slave slave {name} {replica} @ raftnode {new}]")
+    };
+    while subscriber.receive() != added(&old) {}
+    await_master(&cluster, &all, next).await;
+
+    // The failure of a replica is no failover.
+    cluster.member(hung).kill();
+    loop {
+        let message = subscriber.receive();
+        assert!(message.starts_with("[pmessage +* +slave "), "{message}");
+        if message == added(&own) {
+            break;
+        }
+    }
+    await_master(&cluster, &[asked, next], next).await;
 }
 
-simulated!(a_sentinel_outlives_its_master);
+simulated!(all_sentinels_name_one_master_until_it_fails);
 
 async fn a_sentinel_announces_a_master_that_lags() {
     let mut cluster = Cluster::prepare(3, &[]);
@@ -198,8 +239,7 @@ async fn a_client_stays_on_the_ports_for_redis() {
         cluster.member(index).set(&["--redis-listen", port]);
     }
     let cluster = cluster.started().await;
-    let leader = cluster.leader().await;
-    let members = [leader, 1 - leader];
+    let members = [0, 1];
     for [asked, named] in [
         members.map(|index| &*ports[index]),
         members.map(|index| cluster.address(index)),
@@ -267,15 +307,13 @@ async fn each_member_reports_the_role_that_the_sentinels_give_it() {
 
         // StackExchange.Redis gets an empty list of replicas, and sees the replica as a master.
         let last = working.pop().expect("a member");
+        let replica = cluster.address(*working.last().expect("a member"));
         let checked = raw_replies(
-            cluster.address(last),
+            replica,
             "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
         );
         assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
-        let direct = raw_replies(
-            cluster.address(last),
-            "CONFIG GET databases; INFO replication",
-        );
+        let direct = raw_replies(replica, "CONFIG GET databases; INFO replication");
         assert!(direct.contains("role:master"), "{direct}");
 
         cluster.member(last).kill();
@@ -319,11 +357,12 @@ async fn writers_and_readers_on_one_host_find_their_roles() {
             .args((0..3).map(|index| cluster.address(index)));
     }
 
+    cluster.settled().await;
     let mut working = by_id(&cluster).await.to_vec();
     for _ in 0..2 {
         cluster.leader().await;
         let last = *working.last().expect("a member");
-        let replica_address = Some(cluster.address(last).to_owned());
+        let replica_address = Some(cluster.address(working[working.len() - 2]).to_owned());
         wait_for("each Sentinel knows the replica", async || {
             let named = |index: &usize| replica(&mut Client::connect(cluster.address(*index)));
             working
@@ -342,23 +381,6 @@ async fn writers_and_readers_on_one_host_find_their_roles() {
         cluster.member(last).kill();
         working.pop();
     }
-}
-
-#[tokio::test]
-async fn the_survivors_name_one_master_for_a_client_that_asks_them_all() {
-    let mut cluster = Cluster::start(&[]).await;
-    let [dead, first, second] = by_id(&cluster).await;
-    cluster.member(dead).kill();
-    let commands = "SENTINEL MASTERS; INFO server; SENTINEL get-master-addr-by-name shop";
-    wait_for("both name the same member", async || {
-        let (_, port) = cluster.address(first).split_once(':')?;
-        let names_it = |index| {
-            let replies = raw_replies(cluster.address(index), commands);
-            replies.ends_with(&format!("\n{port}\r\n+OK\r\n"))
-        };
-        (names_it(first) && names_it(second)).then_some(())
-    })
-    .await;
 }
 
 #[tokio::test]

@@ -6,8 +6,9 @@ const sentinels = process.argv.slice(2).map((address) => {
   const [host, port] = address.split(":");
   return { host, port };
 });
-const client = new Redis({ sentinels, name: "raftnode" });
-const replica = new Redis({ sentinels, name: "raftnode", role: "slave" });
+const options = { sentinels, name: "raftnode", sentinelCommandTimeout: 1000, connectTimeout: 1000 };
+const client = new Redis({ ...options, failoverDetector: true });
+const replica = new Redis({ ...options, role: "slave", socketTimeout: 3000 });
 for (let number = 0; ; number++) {
   await client.set(`ioredis ${number}`, number);
   if ((await replica.get(`ioredis ${number}`)) !== String(number)) throw new Error(`the replica lacks ${number}`);

@@ -6,7 +6,8 @@ const sentinelRootNodes = process.argv.slice(2).map((address) => {
   const [host, port] = address.split(":");
   return { host, port: Number(port) };
 });
-const client = createSentinel({ name: "raftnode", sentinelRootNodes });
+const sentinelClientOptions = { pingInterval: 1000, socket: { socketTimeout: 3000 } };
+const client = createSentinel({ name: "raftnode", sentinelRootNodes, sentinelClientOptions });
 // The client recovers from these errors. Without a listener, they would end the program.
 client.on("error", () => {});
 await client.connect();

@@ -1,6 +1,13 @@
 //! The rights of scripts and subscribers.
 
+use common::transport::{Credentials, Socket, connect};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    time::timeout,
+};
+
 use super::{Connections, start, user};
+use crate::harness::cluster::DEFAULT_TIMEOUT;
 
 #[tokio::test]
 async fn a_script_needs_its_own_grant_and_those_of_its_keys() {
@@ -55,6 +62,8 @@ async fn a_subscriber_needs_the_right_to_read_its_channels() {
         ("own", "SSUBSCRIBE l", false),
         ("own", "PSUBSCRIBE k-*", true),
         ("own", "PSUBSCRIBE k*", false),
+        ("own", "SUBSCRIBE +4930123456", false),
+        ("own", "SSUBSCRIBE +switch-master", false),
         ("own", "PUBSUB NUMSUB k-1", true),
         ("own", "PUBSUB NUMSUB l", false),
         ("own", "PUBSUB CHANNELS k-*", true),
@@ -76,5 +85,63 @@ async fn a_subscriber_needs_the_right_to_read_its_channels() {
             "+OK\r\n-NOPERM "
         };
         assert!(replies.starts_with(expected), "{command}: {replies}");
+    }
+}
+
+/// Reads lines until one is `last`, and returns them.
+async fn read_until(socket: &mut BufReader<Socket>, last: &str) -> String {
+    let mut lines = String::new();
+    while !lines.ends_with(&format!("\n{last}\r\n")) {
+        let read = timeout(DEFAULT_TIMEOUT, socket.read_line(&mut lines)).await;
+        assert!(matches!(read, Ok(Ok(1..))), "no {last} in {lines}");
+    }
+    lines
+}
+
+#[tokio::test]
+async fn any_user_hears_of_a_failover_and_of_nothing_else() {
+    let mut cluster = start().await;
+    cluster.settled().await;
+    let owner = user(&cluster, "owner", &["write:own"]);
+    let ada = user(&cluster, "ada", &["read:own/k-"]);
+    let address = cluster.address(0).to_owned();
+    let mut owner = Connections::open(&address, &owner).await;
+    let notify = ["CONFIG SET notify-keyspace-events KEA"];
+    assert_eq!(owner.redis(&notify).await, "+OK\r\n");
+
+    // These are the subscriptions of go-redis, node-redis and Lettuce.
+    let mut subscribers = Vec::new();
+    for (command, event) in [
+        (
+            "SUBSCRIBE +switch-master +replica-reconf-done",
+            "+switch-master",
+        ),
+        (
+            "PSUBSCRIBE switch-master [-+]sdown +slave +sentinel [-+]odown +slave-reconf-done",
+            "+sdown",
+        ),
+        ("PSUBSCRIBE *", "+switch-master"),
+    ] {
+        let socket = connect(&address, Some(&Credentials::new(ada.clone()))).await;
+        let mut socket = BufReader::new(socket.expect("connection"));
+        let request = format!("AUTH {}\r\n{command}\r\nPING end\r\n", ada.reveal());
+        socket.write_all(request.as_bytes()).await.expect("request");
+
+        let replies = read_until(&mut socket, "end").await;
+        assert!(!replies.contains("NOPERM"), "{replies}");
+        subscribers.push((socket, event));
+    }
+
+    for channel in ["news", "+replica-reconf-done", "+slave", "+odown"] {
+        let reply = owner.redis(&[&format!("PUBLISH {channel} secret")]).await;
+        assert_eq!(reply, ":0\r\n");
+    }
+    assert_eq!(owner.redis(&["SET secret 1"]).await, "+OK\r\n");
+
+    // The last member is the master.
+    cluster.member(2).kill();
+    for (mut socket, event) in subscribers {
+        let heard = read_until(&mut socket, event).await;
+        assert!(!heard.contains("secret"), "{heard}");
     }
 }

@@ -11,7 +11,7 @@ use super::{
     listing::{self, Bookmarks},
     outcome::Outcome,
     pipeline::store_if,
-    pubsub, transaction, watch,
+    pubsub, sentinel, transaction, watch,
 };
 use crate::redis::reply::Reply;
 
@@ -72,9 +72,8 @@ impl Dispatcher {
             Unbatched::Census(census) => pubsub::census(context, census).await,
 
             Unbatched::Sentinel(request) => {
-                // Survey the other members first, because the client's master may have just died. That fails on a
-                // member without a cluster, which then knows no master.
-                let _ = service.census().survey(|_| true).await;
+                // The client's master may have just died.
+                sentinel::survey(service).await;
                 let session = &context.session;
                 Ok(session.sentinel.answer(&session.asker(), request)?)
             }

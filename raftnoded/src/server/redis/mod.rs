@@ -38,7 +38,7 @@
 //! | [`subscriptions`] | Has the topics of a session. |
 //! | [`sources`] | Adds the messages of the cluster itself to subscriptions. |
 //! | [`sentinel`] | Answers as a Redis Sentinel, and announces failovers. |
-//! | [`roles`] | Decides which members are masters, and which role a client expects. |
+//! | [`roles`] | Chooses the master and the replica, and decides which role a client expects. |
 //! | [`origin`] | Has the id and the addresses of a connection. |
 //! | [`link`] | Reads and writes the socket, and counts its buffers. |
 //! | [`backend`] | Keeps a client and pipelines for each token in use. |
@@ -118,15 +118,14 @@ impl Server {
         let client = gateway.client(Identity::Cluster);
         let service = Arc::downgrade(&gateway.service);
         let backends = Backends::new(&client, service.clone());
-        let sentinel = Arc::<Sentinel>::default();
-        let announce = move |sentinel| Sentinel::announce_failovers(sentinel, service.clone());
+        let announce = sentinel::announce_failovers;
 
         Self {
             backends,
             gateway,
             dispatcher: Dispatcher::new(),
-            _announcing: tasks::restarting("announcing failovers", &sentinel, announce),
-            sentinel,
+            sentinel: Arc::default(),
+            _announcing: tasks::restarting("announcing failovers", &service, announce),
         }
     }
 

@@ -34,6 +34,18 @@ pub(super) async fn subscribe(
     let service = context.service();
     let namespace = context.session.settings.namespace.clone();
 
+    context.link.room().await?;
+    let hub = match sentinel::are_events(names.iter().map(|name| (kind, name))) {
+        true => service.hub(),
+        // Catch up first. A member that lags would deliver messages from before the subscription, and miss a new grant.
+        false => {
+            let current = service
+                .fitness()
+                .wait(context.session.origin.stay(), service.current_hub());
+            current.await.map_err(dismissed)?
+        }
+    };
+
     // Check all names first, so that a refused command changes nothing.
     let (mut checked, mut bytes) = (Vec::new(), context.session.subscriptions.memory());
     for name in &names {
@@ -53,18 +65,6 @@ pub(super) async fn subscribe(
         checked.push((has_topic, sources));
         context.link.usage.pace().await;
     }
-
-    context.link.room().await?;
-    let hub = match kind == TopicKind::Channel && sentinel::are_events(names.iter()) {
-        true => service.hub(),
-        // Catch up first. A member that lags would deliver messages from before the subscription.
-        false => {
-            let current = service
-                .fitness()
-                .wait(context.session.origin.stay(), service.current_hub());
-            current.await.map_err(dismissed)?
-        }
-    };
 
     let channels = hub?.channels();
     if kind == TopicKind::Pattern && channels.patterns(&namespace) + names.len() > MAX_PATTERNS {
@@ -130,10 +130,6 @@ async fn check_subscription(
     }
     let gets_messages =
         sources.is_empty() || service.may_read(context.sender(), namespace, &prefix);
-    // Some clients ask a Sentinel for all its messages.
-    if kind == TopicKind::Pattern && name == "*" {
-        sources.push(sources::of_sentinel(kind, name));
-    }
     Ok((gets_messages, sources))
 }
 

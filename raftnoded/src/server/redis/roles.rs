@@ -1,85 +1,117 @@
 //! Derives the roles that Redis clients expect from the state of the cluster.
 //!
-//! Every member accepts writes, and its reads are linearizable. But a client that has asked a Sentinel for a master or
-//! for a replica checks that role with INFO or ROLE, and a new connection does not tell which one it expects. So each
-//! member has one role, on which all agree because they see the same members work:
+//! Every member accepts writes, and its reads are linearizable. But clients expect all Sentinels to name the same master,
+//! and they check the role of a named member with INFO or ROLE. So the members agree on two roles:
 //!
-//! | member | role |
+//! | role | member |
 //! | --- | --- |
-//! | the working voter with the highest id, unless it is the only one | replica |
-//! | each other working voter | master |
+//! | master | at first the working voter with the highest id; when it fails, the next lower one, in a circle |
+//! | replica | the working voter with the highest id, apart from the master |
 //!
-//! The leader plays no part in this. If the named master changes, go-redis closes its busy connections and repeats their
-//! commands, so an election must change no role.
+//! If the master changes, go-redis closes its busy connections and repeats their commands. So a master stays until it
+//! fails, whoever leads and whoever returns. As in Redis, each choice has an epoch. The members report their choice in
+//! their status, and adopt the latest one.
 //!
-//! A program that connects without a Sentinel may expect a master at any member. So the replica is a master, too, until
-//! some Sentinel has been asked for a replica.
-//!
-//! Every member but the replica reports the role of a master, even one that is unfit or has not joined yet. A client
-//! without a Sentinel may reject any other role, and a Sentinel names only members that it has found fit.
+//! A program that connects without a Sentinel may expect a master at any member. So only the replica reports another
+//! role, and only after some Sentinel has been asked for a replica.
 
-use common::types::NodeId;
+use common::types::{FeatureLevel, NodeId, RedisMaster};
 
 use crate::service::{Other, Service};
+
+/// Programs that support only lower levels always take the working voter with the highest id for the replica.
+const AGREEING_LEVEL: FeatureLevel = 6;
 
 /// What this member knows about itself, or about another one.
 #[derive(Clone, Copy)]
 struct Seen {
     id: NodeId,
     is_voter: bool,
-    is_fit: bool,
+    /// `None` until it has answered, or has failed to.
+    is_fit: Option<bool>,
+    /// Whether its program is below [`AGREEING_LEVEL`].
+    is_old: bool,
     /// Whether its Sentinel has been asked for a replica.
     has_readers: bool,
+    choice: Option<RedisMaster>,
 }
 
-/// The members that a Sentinel may name.
+/// The members that a Sentinel names.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Roles {
-    /// The masters, ordered by id. They include the replica while it has no readers.
-    pub(super) masters: Vec<NodeId>,
+    pub(super) master: Option<NodeId>,
     pub(super) replica: Option<NodeId>,
+    /// The choice that this member should adopt.
+    pub(super) choice: Option<RedisMaster>,
+    has_readers: bool,
 }
 
 impl Roles {
     /// Returns the roles as of the last survey of the other members.
     pub(super) fn of(service: &Service, others: &[Other]) -> Self {
+        let others = Vec::from_iter(others.iter().map(Seen::of));
+
+        // A member that is cut off misses the others before it counts as unfit.
+        let is_alone = others.iter().all(|other| other.is_fit != Some(true));
+        let is_cut_off = is_alone && service.is_stalled();
+
         let welcome = service.welcome();
         let mut members = welcome.members.iter();
         let own = Seen {
             id: welcome.node_id,
             is_voter: members.any(|member| member.id == welcome.node_id && member.voter),
-            // A member that is cut off misses the others before it counts as unfit.
-            is_fit: service.fitness().unfit().is_none() && !service.is_stalled(),
+            is_fit: Some(service.fitness().unfit().is_none() && !is_cut_off),
+            is_old: false,
             has_readers: service.census().has_redis_readers(),
+            choice: service.census().redis_master(),
         };
-
-        let others = Vec::from_iter(others.iter().map(Seen::of));
         Self::decide(own, &others)
     }
 
     fn decide(own: Seen, others: &[Seen]) -> Self {
         let all = || others.iter().chain([&own]);
-        let working = all().filter(|member| member.is_voter && member.is_fit);
-        let mut masters = Vec::from_iter(working.map(|member| member.id));
-        masters.sort_unstable();
+        let voters = || all().filter(|member| member.is_voter);
 
-        // A learner serves clients if no voter does.
-        if masters.is_empty() && own.is_fit {
-            masters.push(own.id);
+        // A voter works until it is known to have failed. Otherwise a late answer would replace the master.
+        let working = || voters().filter(|voter| voter.is_fit != Some(false));
+        let mut candidates = Vec::from_iter(working().map(|voter| voter.id));
+        candidates.sort_unstable();
+        if candidates.len() > 1 && working().any(|voter| voter.is_old) {
+            candidates.pop();
         }
 
-        let has_replica = masters.len() > 1;
-        let replica = masters.last().copied().filter(|_| has_replica);
-        if has_replica && all().any(|member| member.has_readers) {
-            masters.pop();
+        // Keep the master, or go on in the circle. If two members cannot reach each other, they so arrive at a third one,
+        // instead of taking turns. A learner serves clients if no voter does.
+        let latest = all().filter_map(|member| member.choice).max();
+        let start = latest.map_or(NodeId::MAX, |choice| choice.id);
+        let next = candidates.iter().rfind(|id| **id <= start);
+        let last_resort = (own.is_fit == Some(true)).then_some(own.id);
+        let master = next.or(candidates.last()).copied().or(last_resort);
+
+        // The choice of a minority does not count. It would replace a working master when the network heals.
+        let has_majority = 2 * working().count() > voters().count();
+        let choice = match master {
+            Some(id) if has_majority && id != start => {
+                let epoch = latest.map_or(0, |choice| choice.epoch + 1);
+                Some(RedisMaster { epoch, id })
+            }
+            _ => latest,
+        };
+
+        let fit = voters().filter(|voter| voter.is_fit == Some(true));
+        let replicas = fit.map(|voter| voter.id).filter(|id| Some(*id) != master);
+        Self {
+            master,
+            replica: replicas.max(),
+            choice,
+            has_readers: all().any(|member| member.has_readers),
         }
-        Self { masters, replica }
     }
 
     /// Returns the master that a member reports, if it calls itself a replica.
     pub(super) fn master_of(&self, member: NodeId) -> Option<NodeId> {
-        let is_replica = self.replica == Some(member) && !self.masters.contains(&member);
-        self.masters.first().copied().filter(|_| is_replica)
+        let is_replica = self.has_readers && self.replica == Some(member);
+        self.master.filter(|_| is_replica)
     }
 }
 
@@ -90,8 +122,10 @@ impl Seen {
         Self {
             id: other.member.id,
             is_voter: other.member.voter,
-            is_fit: other.is_fit() == Some(true),
+            is_fit: other.is_fit(),
+            is_old: last.is_some_and(|details| details.supported_level < AGREEING_LEVEL),
             has_readers: last.is_some_and(|details| details.has_redis_readers),
+            choice: last.and_then(|details| details.redis_master),
         }
     }
 }
@@ -143,45 +177,101 @@ impl Role {
 mod tests {
     use super::*;
 
-    /// Returns voters from id 1 on. Bit `n` of `fit` is for member `n + 1`, and member 1 has readers.
-    fn voters(count: u64, fit: u64) -> Vec<Seen> {
+    /// Returns fit voters from id 1 on. Member 1 has readers.
+    fn voters(count: u64) -> Vec<Seen> {
         let voter = |id| Seen {
             id,
             is_voter: true,
-            is_fit: fit >> (id - 1) & 1 == 1,
+            is_fit: Some(true),
+            is_old: false,
             has_readers: id == 1,
+            choice: None,
         };
         (1..=count).map(voter).collect()
     }
 
-    fn seen_by(own: &Seen, all: &[Seen]) -> Roles {
-        let others = Vec::from_iter(all.iter().copied().filter(|other| other.id != own.id));
-        Roles::decide(*own, &others)
+    /// Returns the roles for a member that cannot reach the `hidden` ones, and lets it adopt the choice.
+    fn ask(all: &mut [Seen], asked: NodeId, hidden: &[NodeId]) -> Roles {
+        let index = asked as usize - 1;
+        let mut others = all.to_vec();
+        let own = others.remove(index);
+        for other in others.iter_mut().filter(|it| hidden.contains(&it.id)) {
+            other.is_fit = Some(false);
+            other.choice = None;
+        }
+
+        let roles = Roles::decide(own, &others);
+        all[index].choice = roles.choice;
+        roles
     }
 
     #[test]
-    fn each_named_member_reports_that_role_and_two_members_have_both() {
-        for fit in 1..32 {
-            let all = voters(5, fit);
-            let is_replica = |id| seen_by(&all[id as usize - 1], &all).master_of(id);
+    fn all_members_agree_and_replace_only_a_master_that_has_failed() {
+        // Bit `n` of a set is for member `n + 1`.
+        let is_in = |set: u32, id: NodeId| (set >> (id - 1)) & 1 == 1;
+        let majorities = || (0..32_u32).filter(|set| set.count_ones() >= 3);
 
-            for sentinel in &all {
-                let named = seen_by(sentinel, &all);
-                assert!(!named.masters.is_empty());
-                assert!(named.masters.iter().all(|id| is_replica(*id).is_none()));
-                assert!(named.replica.is_none_or(|id| is_replica(id).is_some()));
-                assert_eq!(named.replica.is_some(), fit.count_ones() > 1);
-            }
+        for (before, after) in majorities().flat_map(|set| majorities().map(move |it| (set, it))) {
+            let mut all = voters(5);
+            let [first, second] = [before, after].map(|fit| {
+                for voter in &mut all {
+                    voter.is_fit = Some(is_in(fit, voter.id));
+                }
+
+                let roles = ask(&mut all, 1, &[]);
+                assert!((2..=5).all(|id| ask(&mut all, id, &[]) == roles));
+
+                let (master, replica) = (roles.master.unwrap(), roles.replica.unwrap());
+                assert!(is_in(fit, master) && is_in(fit, replica));
+                assert_eq!(roles.master_of(master), None);
+                assert_eq!(roles.master_of(replica), Some(master));
+                master
+            });
+            assert_eq!(first == second, is_in(after, first));
         }
     }
 
     #[test]
-    fn the_replica_is_a_master_without_readers() {
-        let mut all = voters(3, 0b111);
-        assert_eq!(seen_by(&all[2], &all).master_of(3), Some(1));
+    fn neither_a_late_answer_nor_a_minority_replaces_the_master() {
+        let mut all = voters(5);
+        assert_eq!(ask(&mut all, 1, &[]).master, Some(5));
+
+        all[4].is_fit = None;
+        assert_eq!(ask(&mut all, 1, &[]).master, Some(5));
+
+        assert_eq!(ask(&mut all, 1, &[3, 4, 5]).master, Some(2));
+        assert_eq!(ask(&mut all, 1, &[]).master, Some(5));
+    }
+
+    #[test]
+    fn members_that_cannot_reach_each_other_agree_on_a_third_one() {
+        let mut all = voters(3);
+        let mut round = || {
+            [(1, &[][..]), (2, &[3]), (3, &[2])]
+                .map(|(id, hidden)| ask(&mut all, id, hidden).master)
+        };
+        round();
+        round();
+        assert_eq!([round(), round()], [[Some(1); 3]; 2]);
+    }
+
+    #[test]
+    fn the_replica_of_an_old_member_stays_the_replica() {
+        let mut all = voters(3);
+        all[0].is_old = true;
+        let roles = ask(&mut all, 2, &[]);
+        assert_eq!((roles.master, roles.replica), (Some(2), Some(3)));
+
+        let roles = ask(&mut all, 2, &[3]);
+        assert_eq!((roles.master, roles.replica), (Some(1), Some(2)));
+    }
+
+    #[test]
+    fn the_replica_reports_a_master_without_readers() {
+        let mut all = voters(3);
+        assert_eq!(ask(&mut all, 2, &[]).master_of(2), Some(3));
 
         all[0].has_readers = false;
-        let roles = seen_by(&all[2], &all);
-        assert_eq!((roles.master_of(3), roles.masters), (None, vec![1, 2, 3]));
+        assert_eq!(ask(&mut all, 2, &[]).master_of(2), None);
     }
 }

@@ -9,30 +9,25 @@
 //! shop 10.0.0.2 7420 10.0.0.3 7420        (when 10.0.0.2 has failed)
 //! ```
 //!
-//! Each member is such a Sentinel, and the [`roles`](super::roles) say which members it may name. It follows three rules:
-//!
-//! - It names another member if it can. Some clients listen only to the Sentinel that has named their master, so that
-//!   Sentinel must outlive the master.
-//! - It keeps its answer while that member is a master, because a client reconnects after each change.
-//! - It announces a member that is no longer fit.
+//! Each member is such a Sentinel, and all name the members that the [`roles`](super::roles) give.
 //!
 //! The name of the master, here `shop`, does not change the answer.
 
 use std::{
-    collections::BTreeMap,
-    net::IpAddr,
     num::NonZeroUsize,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak},
     time::Duration,
 };
 
 use bytes::Bytes;
-use common::{protocol::Message, transport::HostPort, types::NodeId};
+use common::{
+    protocol::{Message, TopicKind},
+    transport::HostPort,
+    types::NodeId,
+};
 use lru::LruCache;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::{
     origin::Origin,
@@ -40,7 +35,7 @@ use super::{
 };
 use crate::{
     redis::{
-        commands::{Plan, option, unsupported},
+        commands::{Pattern, Plan, option, unsupported},
         reply::Reply,
         request::Request,
     },
@@ -48,10 +43,13 @@ use crate::{
 };
 
 /// The channel on which a Sentinel announces a new master.
-pub(super) const SWITCH: &[u8] = b"+switch-master";
+const SWITCH: &[u8] = b"+switch-master";
 
-/// The channel on which it announces that a master is down. node-redis listens only there.
-pub(super) const DOWN: &[u8] = b"+sdown";
+/// The channel on which it announces that a master is down. node-redis hears of a failover only there.
+const DOWN: &[u8] = b"+sdown";
+
+/// The channel on which it announces a new replica.
+const REPLICA: &[u8] = b"+slave";
 
 /// The space of the announcements. No namespace has this name, so no client can publish there.
 pub(super) const SPACE: &str = "/sentinel";
@@ -65,9 +63,6 @@ const MAX_NAMES: usize = 256;
 /// The maximum size of such a name.
 const MAX_NAME_BYTES: usize = 256;
 
-/// The number of groups into which the addresses of clients fall. Each group has one master.
-const GROUPS: usize = 64;
-
 /// How often a Sentinel that is in use asks the other members.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
@@ -78,12 +73,6 @@ type HostAndPort = [String; 2];
 pub(super) struct Sentinel {
     /// The names of masters that users have asked for. A client ignores announcements with other names.
     names: Mutex<LruCache<(Option<String>, Bytes), ()>>,
-    /// The master of each group of clients.
-    masters: Mutex<[Option<NodeId>; GROUPS]>,
-    /// Whether any client has sent SENTINEL. Without that or a subscriber, the Sentinel does not ask the other members.
-    was_asked: AtomicBool,
-    /// Whether clients may use this member, because it had no other one to name.
-    has_named_itself: AtomicBool,
 }
 
 impl Default for Sentinel {
@@ -92,59 +81,43 @@ impl Default for Sentinel {
             names: Mutex::new(LruCache::new(
                 const { NonZeroUsize::new(MAX_NAMES).unwrap() },
             )),
-            masters: Mutex::new([None; GROUPS]),
-            was_asked: AtomicBool::new(false),
-            has_named_itself: AtomicBool::new(false),
         }
     }
 }
 
-/// The addresses at which a member serves Redis clients.
-#[derive(Clone)]
-struct Addresses {
+/// A member that a Sentinel names, with the addresses at which it serves Redis clients.
+#[derive(Clone, Serialize, Deserialize)]
+struct Server {
+    id: NodeId,
     /// The address of its client port.
     client: String,
-    /// The address of `--redis-listen`, or else that of the client port again.
-    redis: String,
+    /// The address of `--redis-listen`.
+    redis: Option<String>,
 }
 
-impl Addresses {
-    fn new(client: &str, redis: Option<&str>) -> Self {
-        Self {
-            client: client.to_owned(),
-            redis: redis.unwrap_or(client).to_owned(),
-        }
-    }
-
+impl Server {
     fn own(service: &Service) -> Self {
-        let redis = service.node().redis_address.as_deref();
-        Self::new(service.client_address(), redis)
+        Self {
+            id: service.welcome().node_id,
+            client: service.client_address().to_owned(),
+            redis: service.node().redis_address.clone(),
+        }
     }
 
     fn of(other: &Other) -> Self {
         let report = other.report.as_ref();
-        let redis = report.and_then(|report| report.details.redis_address.as_deref());
-        Self::new(&other.member.client_address, redis)
-    }
-
-    /// Returns the content of an announcement about this member. It has both addresses, because each subscriber needs
-    /// the one for its kind of port.
-    fn encode(&self) -> Bytes {
-        format!("{} {}", self.client, self.redis).into()
-    }
-
-    fn decode(content: &[u8]) -> Option<Self> {
-        let content = String::from_utf8_lossy(content);
-        let (client, redis) = content.split_once(' ')?;
-        Some(Self::new(client, Some(redis)))
+        Self {
+            id: other.member.id,
+            client: other.member.client_address.clone(),
+            redis: report.and_then(|report| report.details.redis_address.clone()),
+        }
     }
 
     /// Returns the host and the port for a client. The client stays with the kind of port that it uses.
     fn for_client(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
-        let address = if asker.is_on_redis_port() {
-            &self.redis
-        } else {
-            &self.client
+        let address = match &self.redis {
+            Some(redis) if asker.is_on_redis_port() => redis,
+            _ => &self.client,
         };
 
         // Redis clients expect an IPv6 host without its brackets.
@@ -153,46 +126,63 @@ impl Addresses {
     }
 }
 
-/// The roles of the members, with their addresses.
-struct Layout<'a> {
-    service: &'a Service,
-    own_id: NodeId,
-    others: Vec<Other>,
-    roles: Roles,
+/// The members that the Sentinels name.
+struct Layout {
+    master: Server,
+    replica: Option<Server>,
 }
 
-impl<'a> Layout<'a> {
-    /// Returns the layout as of the last survey of the other members.
-    fn of(service: &'a Service) -> Self {
-        let others = service.census().others();
-        Self {
-            service,
-            own_id: service.welcome().node_id,
-            roles: Roles::of(service, &others),
-            others,
-        }
-    }
-
-    /// Returns the host and the port of a member for a client.
-    fn address(&self, id: NodeId, asker: &Asker<'_>) -> Option<HostAndPort> {
-        let addresses = match self.others.iter().find(|other| other.member.id == id) {
-            Some(other) => Addresses::of(other),
-            None => Addresses::own(self.service),
+impl Layout {
+    /// Returns the layout as of the last survey of the other members, or `None` if no member works.
+    fn of(service: &Service, others: &[Other]) -> Option<Self> {
+        let roles = Roles::of(service, others);
+        let server = |id| match others.iter().find(|other| other.member.id == id) {
+            Some(other) => Server::of(other),
+            None => Server::own(service),
         };
-        addresses.for_client(asker)
+
+        Some(Self {
+            master: roles.master.map(server)?,
+            replica: roles.replica.map(server),
+        })
     }
 
-    /// Returns the host and the port of the master with the lowest id.
-    fn first_master(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
-        let id = *self.roles.masters.first()?;
-        self.address(id, asker)
+    /// Returns the announcements of the changes since the `last` ones.
+    fn changes(&self, last: Option<&Self>, others: &[Other]) -> Vec<Message> {
+        // Before the first ones, a subscriber may use any voter. This member may have been down during a failover.
+        let former_masters = match last {
+            Some(last) => vec![last.master.clone()],
+            None => {
+                let may_have_failed = |it: &&Other| it.member.voter && it.is_fit() != Some(true);
+                others
+                    .iter()
+                    .filter(may_have_failed)
+                    .map(Server::of)
+                    .collect()
+            }
+        };
+
+        let mut changes = Vec::new();
+        for former in former_masters.iter().filter(|it| it.id != self.master.id) {
+            changes.extend([DOWN, SWITCH].map(|channel| self.announcement(channel, former)));
+        }
+        if let (Some(last), Some(replica)) = (last, &self.replica)
+            && last.replica.as_ref().is_none_or(|it| it.id != replica.id)
+        {
+            changes.push(self.announcement(REPLICA, replica));
+        }
+        changes
     }
 
-    /// Returns whether another member is known to be unfit.
-    fn is_degraded(&self) -> bool {
-        self.others
-            .iter()
-            .any(|other| other.is_fit() == Some(false))
+    /// Returns an announcement about a member. [`Sentinel::messages`] words it for each subscriber.
+    fn announcement(&self, channel: &'static [u8], subject: &Server) -> Message {
+        let content = serde_json::to_vec(&[subject, &self.master]).expect("addresses are JSON");
+        Message {
+            namespace: SPACE.to_owned(),
+            channel: Bytes::from_static(channel),
+            is_sharded: false,
+            content: content.into(),
+        }
     }
 }
 
@@ -211,23 +201,18 @@ impl Asker<'_> {
             return None;
         }
 
-        let layout = Layout::of(self.service);
-        let master = layout.roles.master_of(layout.own_id)?;
-        layout.address(master, self)
+        let others = self.service.census().others();
+        let own_id = self.service.welcome().node_id;
+        let id = Roles::of(self.service, &others).master_of(own_id)?;
+        let master = others.iter().find(|other| other.member.id == id)?;
+        Server::of(master).for_client(self)
     }
 
     /// Asks the other members for their status, if that decides the role of this one. Another Sentinel may just have sent
     /// the client here, and the last survey may be older than that.
     pub(super) async fn update_role(&self) {
-        let service = self.service;
-        let welcome = service.welcome();
-
-        // The voter with the lowest id is never the replica, so it need not ask.
-        let mut voters = welcome.members.iter().filter(|member| member.voter);
-        let may_be_replica = voters.any(|voter| voter.id < welcome.node_id);
-
-        if may_be_replica && self.role.may_expect_replica() {
-            let _ = service.census().survey(|_| true).await;
+        if self.role.may_expect_replica() {
+            let _ = self.service.census().survey(|_| true).await;
         }
     }
 
@@ -241,91 +226,42 @@ impl Asker<'_> {
         let connected_to = self.origin.member;
         connected_to.is_some_and(|address| Some(address.port()) == redis_port)
     }
-
-    /// Returns the group of the client. All connections from one IP address are in the same group.
-    fn group(&self) -> usize {
-        let ip = self.origin.client.map(|client| client.ip().to_canonical());
-        let octets = match ip {
-            Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
-            Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
-            None => Vec::new(),
-        };
-
-        let sum: usize = octets.into_iter().map(usize::from).sum();
-        sum % GROUPS
-    }
 }
 
 impl Sentinel {
-    /// Chooses the master for a client, and returns its host and its port. Returns `None` if no member is fit.
-    fn master(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
-        let layout = Layout::of(asker.service);
-        let own_id = layout.own_id;
-
-        // StackExchange.Redis asks all Sentinels each second while its former master is down. It opens two more
-        // connections whenever the answer differs, and never closes them. So all Sentinels give it the same one.
-        if asker.role == Role::CheckedSentinel && layout.is_degraded() {
-            return layout.first_master(asker);
-        }
-
-        // Choose the candidate with the lowest rank. An earlier field of the rank outweighs all later ones.
-        let group = asker.group();
-        let mut masters = self.masters.lock();
-        let candidates = layout.roles.masters.iter().copied();
-        let chosen = candidates.min_by_key(|&id| {
-            // Prefer another member, and then the last answer.
-            let is_own = id == own_id;
-            let is_new = masters[group] != Some(id);
-
-            // Avoid the replica, because it stops being a master as soon as it has a reader.
-            let is_replica = layout.roles.replica == Some(id);
-
-            // Spread the clients: take the member with the fewest groups, and then the next id after this member's.
-            let groups = masters.iter().filter(|named| **named == Some(id)).count();
-            let distance = id.wrapping_sub(own_id);
-
-            (is_own, is_new, is_replica, groups, distance)
-        })?;
-
-        masters[group] = Some(chosen);
-        self.has_named_itself.fetch_or(chosen == own_id, Relaxed);
-        layout.address(chosen, asker)
-    }
-
-    /// Returns the host and the port of the replica for a client, and those of its master.
-    fn replica(&self, asker: &Asker<'_>) -> Option<(HostAndPort, HostAndPort)> {
-        // StackExchange.Redis gets no replica. It would find two masters when it reconnects, and spread its commands over
-        // both.
-        if asker.role == Role::CheckedSentinel {
-            return None;
-        }
-
-        let layout = Layout::of(asker.service);
-        let replica = layout.address(layout.roles.replica?, asker)?;
-
-        // Until the first reader is noted, the client's master may be the replica itself. Name the first master then.
-        let master = match self.master(asker) {
-            Some(master) if master != replica => master,
-            _ => layout.first_master(asker)?,
-        };
-        Some((replica, master))
-    }
-
     /// Runs SENTINEL with what this member knows.
     pub(super) fn answer(&self, asker: &Asker<'_>, request: Request) -> Plan<Reply> {
-        let others = asker.service.census().others();
-
-        // Prepare for announcements. They must have the name of the master that the client uses.
-        self.was_asked.store(true, Relaxed);
+        // Announcements must have the name of the master that the client uses.
         if let [_, _, name] = &request[..] {
             self.add_name(asker.user, name);
         }
 
-        let describe_master = |name: Bytes| self.describe_master(asker, name, others.len());
+        let others = asker.service.census().others();
+        let layout = Layout::of(asker.service, &others);
+        let master = layout.as_ref().and_then(|it| it.master.for_client(asker));
+
+        // StackExchange.Redis gets no replica. It would find two masters when it reconnects, and spread its commands over
+        // both.
+        let replica = layout
+            .filter(|_| asker.role != Role::CheckedSentinel)
+            .and_then(|it| it.replica?.for_client(asker));
+
+        let describe_master = |name: Bytes| {
+            let [host, port] = master.as_ref()?;
+            Some(Reply::Map(vec![
+                (Reply::text("name"), Reply::Bytes(name)),
+                field("ip", host),
+                field("port", port),
+                field("flags", "master"),
+                field("num-slaves", &usize::from(replica.is_some()).to_string()),
+                field("num-other-sentinels", &others.len().to_string()),
+                field("quorum", "1"),
+            ]))
+        };
 
         Ok(match (&*option(&request[1]), &request[2..]) {
-            ("get-master-addr-by-name", [_]) => match self.master(asker) {
-                Some(address) => Reply::Array(address.map(Reply::text).into()),
+            ("get-master-addr-by-name", [_]) => match &master {
+                Some(address) => Reply::Array(address.iter().map(Reply::text).collect()),
                 None => Reply::NullArray,
             },
             ("masters", []) => {
@@ -344,36 +280,15 @@ impl Sentinel {
             }
             ("replicas" | "slaves", [_]) => {
                 let mut replicas = Vec::new();
-                if let Some((replica, master)) = self.replica(asker) {
+                if let (Some(replica), Some(master)) = (&replica, &master) {
                     // The client may check the role of that member, which must therefore stop reporting a master.
                     asker.service.census().note_redis_reader();
-                    replicas.push(describe_replica(&replica, &master));
+                    replicas.push(describe_replica(replica, master));
                 }
                 Reply::Array(replicas)
             }
             (subcommand, _) => return Err(unsupported("SENTINEL", subcommand)),
         })
-    }
-
-    /// Describes the master of a client under a `name`. Returns `None` if no member is fit.
-    fn describe_master(
-        &self,
-        asker: &Asker<'_>,
-        name: Bytes,
-        other_sentinels: usize,
-    ) -> Option<Reply> {
-        let [host, port] = self.master(asker)?;
-        let replicas = usize::from(self.replica(asker).is_some());
-
-        Some(Reply::Map(vec![
-            (Reply::text("name"), Reply::Bytes(name)),
-            field("ip", &host),
-            field("port", &port),
-            field("flags", "master"),
-            field("num-slaves", &replicas.to_string()),
-            field("num-other-sentinels", &other_sentinels.to_string()),
-            field("quorum", "1"),
-        ]))
     }
 
     /// Remembers the name of a master for the announcements to a user.
@@ -387,19 +302,21 @@ impl Sentinel {
 
     /// Returns the messages that an announcement becomes for a client: one for each name that it may use for its master.
     pub(super) fn messages(&self, asker: &Asker<'_>, announcement: &Message) -> Vec<Bytes> {
-        // The announcement names only the old master, because the new one differs between clients.
-        let announced = Addresses::decode(&announcement.content);
-        let old_master = announced.and_then(|addresses| addresses.for_client(asker));
-        let new_master = self.master(asker);
-        let (Some(old_master), Some(new_master)) = (old_master, new_master) else {
+        let servers = serde_json::from_slice::<[Server; 2]>(&announcement.content);
+        let addresses = servers.map(|servers| servers.map(|it| it.for_client(asker)));
+        let Ok([Some([host, port]), Some(master)]) = addresses else {
             return Vec::new();
         };
 
-        // A message is "master NAME HOST PORT" on `DOWN`, and "NAME HOST PORT NEW_HOST NEW_PORT" on `SWITCH`.
-        let (prefix, addresses) = if announcement.channel == DOWN {
-            ("master ", old_master.join(" "))
-        } else {
-            ("", [old_master, new_master].concat().join(" "))
+        // These texts go before and after the name.
+        let master = master.join(" ");
+        let (before, after) = match &announcement.channel[..] {
+            SWITCH => (String::new(), format!(" {host} {port} {master}")),
+            DOWN => ("master ".to_owned(), format!(" {host} {port}")),
+            _ => (
+                format!("slave {host}:{port} {host} {port} @ "),
+                format!(" {master}"),
+            ),
         };
 
         // Use the fixed names, and those that this user has asked for. The names of other users stay private.
@@ -413,116 +330,84 @@ impl Sentinel {
 
         let mut messages = Vec::new();
         for name in names {
-            let message = [prefix.as_bytes(), name, b" ", addresses.as_bytes()].concat();
+            let message = [before.as_bytes(), name, after.as_bytes()].concat();
             messages.push(Bytes::from(message));
         }
         messages
     }
+}
 
-    /// Tells the subscribers of this member when a master is unfit, is gone or hangs.
-    pub(super) async fn announce_failovers(self: Arc<Self>, service: Weak<Service>) {
-        let mut voters = WatchedVoters::default();
+/// Asks the other members for their status, and agrees with them on the master. Returns those members.
+pub(super) async fn survey(service: &Service) -> Vec<Other> {
+    // A member without a cluster knows no other one, and no master.
+    let others = service.census().survey(|_| true).await.unwrap_or_default();
 
-        loop {
-            tokio::time::sleep(CHECK_EVERY).await;
-            let Some(service) = service.upgrade() else {
-                return;
-            };
+    let roles = Roles::of(service, &others);
+    service.census().adopt_redis_master(roles.choice);
+    others
+}
 
-            // Do nothing until some client uses this Sentinel.
-            let channels = service.hub().map(|hub| hub.channels()).ok();
-            let subscribed = channels.filter(|channels| channels.has_subscribers(SPACE));
-            if subscribed.is_none() && !self.was_asked.load(Relaxed) {
-                continue;
-            }
+/// Tells the subscribers of this member when the master or the replica changes.
+pub(super) async fn announce_failovers(service: Weak<Service>) {
+    let mut announced = None;
 
-            // Ask the other members even without a subscriber, because the answers to SENTINEL use the last survey.
-            let others = service.census().survey(|_| true).await.unwrap_or_default();
-            voters.update(&others);
+    loop {
+        tokio::time::sleep(CHECK_EVERY).await;
+        let Some(service) = service.upgrade() else {
+            return;
+        };
 
-            // Postpone the announcements until there is a subscriber, and a master to which it can move.
-            let Layout { own_id, roles, .. } = Layout::of(&service);
-            let Some(channels) = subscribed.filter(|_| !roles.masters.is_empty()) else {
-                continue;
-            };
+        // Do nothing until some client uses this Sentinel.
+        let channels = service.hub().map(|hub| hub.channels()).ok();
+        let subscribed = channels.filter(|channels| channels.has_subscribers(SPACE));
+        if subscribed.is_none() && service.census().redis_master().is_none() {
+            continue;
+        }
 
-            // Clients must leave the failed voters. They must also leave this member once there is another master,
-            // because their Sentinel would otherwise fail together with their master.
-            let mut former_masters = voters.take_failed(&others);
-            let has_other_master = roles.masters.iter().any(|id| *id != own_id);
-            if has_other_master && self.has_named_itself.swap(false, Relaxed) {
-                former_masters.push(Addresses::own(&service));
-            }
+        // Ask the other members even without a subscriber, because SENTINEL does not wait for one that hangs.
+        let others = survey(&service).await;
 
-            for addresses in former_masters {
-                let announcements = [DOWN, SWITCH].map(|channel| Message {
-                    namespace: SPACE.to_owned(),
-                    channel: Bytes::from_static(channel),
-                    is_sharded: false,
-                    content: addresses.encode(),
-                });
-                channels.deliver(Vec::from(announcements));
-            }
+        // Postpone the announcements until there is a subscriber, and a master to which it can move.
+        if let Some(channels) = subscribed
+            && let Some(layout) = Layout::of(&service, &others)
+        {
+            channels.deliver(layout.changes(announced.as_ref(), &others));
+            announced = Some(layout);
         }
     }
 }
 
-/// The other voters, which clients may use as masters. Each failure of one is announced once.
-#[derive(Default)]
-struct WatchedVoters {
-    by_id: BTreeMap<NodeId, WatchedVoter>,
+/// Returns whether a channel or a pattern is for the events of a Sentinel, such as `+odown` or `[-+]sdown`.
+///
+/// Clients subscribe to many events that a member never announces. So this checks the form that Redis gives them all.
+pub(super) fn is_event(kind: TopicKind, name: &[u8]) -> bool {
+    let (signs, wildcards): (&[&str], &[u8]) = match kind {
+        TopicKind::Channel => (&["+", "-"], b""),
+        TopicKind::Pattern => (&["+", "-", "[-+]", "[+-]"], b"*?"),
+        TopicKind::Shard => return false,
+    };
+    let mut words = signs
+        .iter()
+        .filter_map(|it| name.strip_prefix(it.as_bytes()));
+    let is_letter = |byte: &u8| matches!(byte, b'a'..=b'z' | b'-') || wildcards.contains(byte);
+
+    // node-redis omits one sign.
+    words.any(|word| word.iter().all(is_letter)) || name == b"switch-master"
 }
 
-struct WatchedVoter {
-    /// Its last known addresses. They are still needed after it has left the cluster.
-    addresses: Addresses,
-    /// Whether it was announced, and has not been fit since.
-    is_announced: bool,
-}
+/// Returns whether subscriptions are those of a client that listens for a failover, and to nothing but events.
+pub(super) fn are_events<'a>(
+    mut topics: impl Iterator<Item = (TopicKind, &'a Bytes)> + Clone,
+) -> bool {
+    let hears_failover = |name: &Bytes| {
+        let mut pattern = Pattern::new(name.clone());
+        [SWITCH, DOWN]
+            .into_iter()
+            .any(|channel| pattern.matches(channel).unwrap_or(false))
+    };
 
-impl WatchedVoters {
-    /// Notes the voters of a survey. One that is fit again will be announced at its next failure.
-    fn update(&mut self, others: &[Other]) {
-        for other in others.iter().filter(|other| other.member.voter) {
-            let id = other.member.id;
-            let was_announced = self.by_id.get(&id).is_some_and(|voter| voter.is_announced);
-            let is_fit = other.is_fit() == Some(true);
-
-            let voter = WatchedVoter {
-                addresses: Addresses::of(other),
-                is_announced: was_announced && !is_fit,
-            };
-            self.by_id.insert(id, voter);
-        }
-    }
-
-    /// Returns the voters that are unfit or gone, and were not announced yet. They count as announced from now on.
-    fn take_failed(&mut self, others: &[Other]) -> Vec<Addresses> {
-        let mut failed = Vec::new();
-
-        self.by_id.retain(|id, voter| {
-            let surveyed = others.iter().find(|other| other.member.id == *id);
-            let has_failed = surveyed.is_none_or(|other| other.is_fit() == Some(false));
-            if has_failed && !voter.is_announced {
-                voter.is_announced = true;
-                failed.push(voter.addresses.clone());
-            }
-
-            // Forget a voter that has left the cluster.
-            surveyed.is_some()
-        });
-
-        failed
-    }
-}
-
-/// Returns whether channels are those of a client that listens to a Sentinel, and to nothing else.
-pub(super) fn are_events<'a>(mut channels: impl Iterator<Item = &'a Bytes> + Clone) -> bool {
-    // The name of each event of a Sentinel starts with a sign.
-    let is_event = |channel: &Bytes| channel.starts_with(b"+") || channel.starts_with(b"-");
-    let has_only_events = channels.clone().all(is_event);
-
-    has_only_events && channels.any(|channel| channel == SWITCH)
+    let has_only_events = topics.clone().all(|(kind, name)| is_event(kind, name));
+    has_only_events && topics.any(|(_, name)| hears_failover(name))
 }
 
 /// Returns a field of a description.
@@ -532,7 +417,7 @@ fn field(name: &'static str, value: &str) -> (Reply, Reply) {
 
 /// Describes the Sentinel in another member.
 fn describe_sentinel(other: &Other, asker: &Asker<'_>) -> Option<Reply> {
-    let [host, port] = Addresses::of(other).for_client(asker)?;
+    let [host, port] = Server::of(other).for_client(asker)?;
 
     Some(Reply::Map(vec![
         field("name", &other.member.name),

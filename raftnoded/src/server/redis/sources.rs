@@ -38,7 +38,7 @@ fn source(space: String, kind: TopicKind, channel: Bytes, database: Bytes) -> So
     )
 }
 
-pub(super) fn of_sentinel(kind: TopicKind, name: &Bytes) -> Source {
+fn of_sentinel(kind: TopicKind, name: &Bytes) -> Source {
     let space = sentinel::SPACE.to_owned();
     source(space, kind, Bytes::copy_from_slice(name), Bytes::new())
 }
@@ -71,15 +71,7 @@ pub(super) fn of(
         TopicKind::Shard => return Vec::new(),
     };
 
-    // A subscription that matches a channel of a Sentinel has only that source.
-    let is_pattern = kind == TopicKind::Pattern;
-    let is_meant = |channel: &[u8]| match is_pattern {
-        // A pattern that starts with `*` is unlikely to be meant for a Sentinel, so it does not count.
-        true if name.starts_with(b"*") => false,
-        true => Pattern::new(name.clone()).matches(channel).unwrap_or(false),
-        false => name == channel,
-    };
-    if [sentinel::SWITCH, sentinel::DOWN].into_iter().any(is_meant) {
+    if sentinel::is_event(kind, name) {
         return vec![of_sentinel(kind, name)];
     }
 
@@ -101,7 +93,7 @@ pub(super) fn of(
     // Of the rest, only `*` and patterns whose prefix fits a notification get sources. Other patterns without a prefix
     // are unlikely to be meant for notifications, and each source takes memory.
     let may_match = |start: &[u8]| start.starts_with(&prefix) || prefix.starts_with(start);
-    if !is_pattern
+    if kind != TopicKind::Pattern
         || !(name == "*" || (!prefix.is_empty() && (may_match(KEYSPACE) || may_match(KEYEVENT))))
     {
         return Vec::new();
@@ -118,7 +110,10 @@ pub(super) fn of(
         let database = number.map_or(namespace, |number| number.to_string());
         source(space, kind, Bytes::new(), database.into())
     };
-    namespaces.into_iter().map(of).collect()
+
+    // Lettuce asks a Sentinel for all its messages.
+    let events = (name == "*").then(|| of_sentinel(kind, name));
+    namespaces.into_iter().map(of).chain(events).collect()
 }
 
 /// The sources of a connection. Several subscriptions can share one.

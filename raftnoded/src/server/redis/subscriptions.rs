@@ -106,8 +106,14 @@ impl Subscriptions {
 
     /// Returns whether it listens only to the Sentinel, which works on an unfit member, too.
     pub(super) fn is_of_sentinel(&self) -> bool {
-        let [channels, others @ ..] = &self.topics;
-        others.iter().all(BTreeMap::is_empty) && sentinel::are_events(channels.keys())
+        let of_kind = |kind| {
+            self.topics[kind as usize]
+                .keys()
+                .map(move |name| (kind, name))
+        };
+        let channels = of_kind(TopicKind::Channel);
+        let patterns = of_kind(TopicKind::Pattern);
+        self.count(TopicKind::Shard) == 0 && sentinel::are_events(channels.chain(patterns))
     }
 
     /// Returns each channel by whose name the connection has subscribed to a message.

@@ -63,6 +63,7 @@ impl StatusReport {
 
         details.redis_address = self.node.redis_address.clone();
         details.has_redis_readers = self.census.has_redis_readers();
+        details.redis_master = self.census.redis_master();
 
         if let Some(replica) = self.lifecycle.joined() {
             let erasure = replica.raft.eraser().erase_status();

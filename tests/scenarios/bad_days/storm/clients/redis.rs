@@ -1,7 +1,7 @@
 //! Clients that find their member through Sentinels, and then block without a timeout.
 //!
 //! They leave only after an error or an announcement. ioredis listens for that at all Sentinels, and go-redis only at
-//! the one that has named the master.
+//! the one that has named the master. If that is the master itself, it needs a timeout.
 
 use std::collections::BTreeSet;
 
@@ -81,6 +81,15 @@ async fn await_switch(sentinel: &str, master: &str) {
     }
 }
 
+/// Pings a member until it fails to answer in time.
+async fn await_silence(seat: &Seat, address: &str) -> Result<(), Leave> {
+    let mut connection = Connection::open(address).await?;
+    loop {
+        timeout(seat.timeout(), connection.block::<()>("PING")).await??;
+        sleep(PACE).await;
+    }
+}
+
 pub(super) async fn wait(seat: &Seat, listens_to_all: bool) {
     seat.roam(async |sentinel| {
         let mut connection = Connection::open(&seat.members[sentinel].0).await?;
@@ -91,8 +100,10 @@ pub(super) async fn wait(seat: &Seat, listens_to_all: bool) {
         seat.move_to(seat.members.iter().position(|it| it.0 == master));
         let heard = (0..seat.members.len()).filter(|it| listens_to_all || *it == sentinel);
         let switches = heard.map(|it| Box::pin(await_switch(&seat.members[it].0, &master)));
+        let needs_timeout = !listens_to_all && seat.members[sentinel].0 == master;
         tokio::select! {
             ended = work(seat, &master) => ended,
+            ended = await_silence(seat, &master), if needs_timeout => ended,
             _ = select_all(switches) => Err("+switch-master".into()),
         }
     })
