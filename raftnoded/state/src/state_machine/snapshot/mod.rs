@@ -214,7 +214,8 @@ pub fn restore(
     }
 
     let header = reader.header().clone();
-    fill(reader, &header, Ok, |records| engine.replace(records))
+    let keep = |record| Ok(Some(record));
+    fill(reader, &header, keep, |records| engine.replace(records))
 }
 
 /// Checks a snapshot as [`verify`] does, and loads it into a draft.
