@@ -4,7 +4,7 @@ use std::thread;
 
 use crate::harness::{
     cluster::{Cluster, wait_for},
-    resp::{Client, command},
+    resp::{Client, command, eval},
 };
 
 /// The number of messages from each member.
@@ -44,7 +44,7 @@ async fn all_members_deliver_messages_in_one_order() {
     }
 }
 
-async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
+async fn only_a_transaction_that_runs_publishes() {
     let cluster = Cluster::start(&[]).await;
     let mut subscriber = Client::connect(cluster.address(0));
     assert_eq!(subscriber.run("PSUBSCRIBE n*"), "[psubscribe n* 1]");
@@ -57,7 +57,6 @@ async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
         last_reply("WATCH k; SET k 1; MULTI; PUBLISH news aborted; EXEC"),
         "nil"
     );
-    assert_eq!(last_reply("SELECT 1; PUBLISH news foreign; SELECT 0"), "OK");
     assert_eq!(
         last_reply("MULTI; PUBLISH news a; INCR k; PUBLISH notes b; EXEC"),
         "[0 2 0]"
@@ -66,7 +65,35 @@ async fn only_a_transaction_that_runs_in_the_same_database_publishes() {
     assert_eq!(subscriber.receive(), "[pmessage n* notes b]");
 }
 
-simulated!(only_a_transaction_that_runs_in_the_same_database_publishes);
+simulated!(only_a_transaction_that_runs_publishes);
+
+#[tokio::test]
+async fn numbered_databases_share_their_channels() {
+    let cluster = Cluster::single(&[]).await;
+    let [mut numbered, mut named, mut client] = [0; 3].map(|_| Client::connect(cluster.address(0)));
+    numbered.run("SELECT 3; SUBSCRIBE news; PSUBSCRIBE n*");
+    named.run("SELECT carts; SUBSCRIBE news");
+
+    assert_eq!(
+        client.run("PUBSUB NUMSUB news; PUBSUB NUMPAT; PUBLISH news first"),
+        "[news 1]; 1; 2"
+    );
+    assert_eq!(
+        client.run("SELECT carts; PUBLISH news private; SELECT 15"),
+        "OK; 1; OK"
+    );
+    let scripted = eval("return redis.call('PUBLISH', 'news', 'second')");
+    assert_eq!(client.pipeline(&[scripted]), ["2"]);
+
+    for content in ["first", "second"] {
+        assert_eq!(numbered.receive(), format!("[message news {content}]"));
+        assert_eq!(numbered.receive(), format!("[pmessage n* news {content}]"));
+    }
+    assert_eq!(named.receive(), "[message news private]");
+
+    numbered.run("UNSUBSCRIBE; PUNSUBSCRIBE");
+    assert_eq!(client.run("PUBLISH news third"), "0");
+}
 
 async fn pubsub_counts_the_subscribers_of_all_members() {
     let cluster = Cluster::start(&[]).await;

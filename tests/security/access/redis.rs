@@ -145,3 +145,29 @@ async fn any_user_hears_of_a_failover_and_of_nothing_else() {
         assert!(!heard.contains("secret"), "{heard}");
     }
 }
+
+#[tokio::test]
+async fn a_subscriber_gets_messages_only_from_databases_that_it_may_read() {
+    let cluster = start().await;
+    let address = cluster.address(cluster.follower().await).to_owned();
+    let writer = user(&cluster, "writer", &["write:*"]);
+    let ada = user(&cluster, "ada", &["read:default", "read:1/k-", "read:2/l-"]);
+    let mut writer = Connections::open(&address, &writer).await;
+    let mut ada = Connections::open(&address, &ada).await;
+    // Only version 3 of the protocol lets a subscriber send other commands.
+    ada.redis(&["HELLO 3", "SUBSCRIBE k-1"]).await;
+
+    let commands = [
+        "SELECT 2",
+        "PUBLISH k-1 secret",
+        "SELECT 1",
+        "PUBLISH k-1 public",
+    ];
+    assert_eq!(writer.redis(&commands).await, "+OK\r\n:0\r\n+OK\r\n:1\r\n");
+
+    let received = ada.redis(&["UNSUBSCRIBE"]).await;
+    assert!(
+        received.contains("public") && !received.contains("secret"),
+        "{received}"
+    );
+}

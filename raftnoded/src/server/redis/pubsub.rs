@@ -11,7 +11,7 @@ use common::{
 };
 use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES};
 use raftnoded_state::{
-    hub::{Lost, Subscriber, Topic},
+    hub::{Lost, Subscriber, Topic, joint_space},
     state_machine::notifications::namespace_of,
 };
 
@@ -74,6 +74,7 @@ pub(super) async fn subscribe(
         .into());
     }
 
+    let databases = context.session.databases.all();
     let mut replies = Vec::new();
     for (name, (has_topic, sources)) in names.into_iter().zip(checked) {
         // Copy the name, because a slice of the request would keep its whole buffer.
@@ -81,7 +82,7 @@ pub(super) async fn subscribe(
 
         // A user who may read only the sources gets a namespace without a name, where nobody publishes.
         let namespace = if has_topic {
-            namespace.clone()
+            space_for(context, &databases, &prefix_of(kind, &name))
         } else {
             String::new()
         };
@@ -98,6 +99,26 @@ pub(super) async fn subscribe(
     }
     context.hold_session();
     Ok(Reply::Several(replies))
+}
+
+/// Returns the space for a subscription to channels with a prefix, which the user may read in the selected namespace.
+///
+/// A channel of Redis belongs to no database. So a subscriber in one of the numbered `databases` gets the messages of all
+/// that it may read. Any other namespace has its channels to itself.
+fn space_for(context: &Context<'_>, databases: &[String], prefix: &[u8]) -> String {
+    let selected = &context.session.settings.namespace;
+    if !databases.contains(selected) {
+        return selected.clone();
+    }
+
+    let (service, sender) = (context.service(), context.sender());
+    let readable = databases
+        .iter()
+        .filter(|name| *name == selected || service.may_read(sender, name, prefix));
+    let mut namespaces: Vec<&str> = readable.map(String::as_str).collect();
+    namespaces.sort_unstable();
+    namespaces.dedup();
+    joint_space(&namespaces)
 }
 
 /// Returns whether a subscription gets the messages of clients, and the sources that its user may read.

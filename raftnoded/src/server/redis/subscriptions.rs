@@ -1,10 +1,10 @@
 //! The topics to which a connection has subscribed. [`pubsub`](super::pubsub) has the commands that change them.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use common::protocol::{Message, TopicKind};
-use raftnoded_state::hub::{Subscriber, Topic, kind_of};
+use raftnoded_state::hub::{Subscriber, Topic, kind_of, space_includes};
 
 use super::{
     sentinel,
@@ -19,8 +19,8 @@ const TOPIC_BYTES: usize = 320;
 #[derive(Default)]
 pub(super) struct Subscriptions {
     subscriber: Option<Subscriber>,
-    /// The namespace of each name, for each kind.
-    topics: [BTreeMap<Bytes, String>; 3],
+    /// The space of each name, for each kind.
+    topics: [BTreeMap<Bytes, Arc<str>>; 3],
     sources: Sources,
     bytes: usize,
 }
@@ -59,7 +59,7 @@ impl Subscriptions {
         ])
     }
 
-    /// Adds a subscription, or moves it to another namespace. The first one calls `new_subscriber`.
+    /// Adds a subscription, or moves it to another space. The first one calls `new_subscriber`.
     pub(super) fn add(
         &mut self,
         topic: Topic,
@@ -71,26 +71,26 @@ impl Subscriptions {
             kind,
             name,
         } = &topic;
-        if self.topics[*kind as usize].get(name) == Some(namespace) {
+        let current = self.topics[*kind as usize].get(name);
+        if current.is_some_and(|space| **space == **namespace) {
             return;
         }
 
         self.remove(*kind, name);
-        self.topics[*kind as usize].insert(name.clone(), namespace.clone());
         self.bytes += size_of_topic(name, sources.len());
 
         let subscriber = self.subscriber.get_or_insert_with(new_subscriber);
         self.sources.add(subscriber, name, sources);
-        subscriber.add(&topic);
+        self.topics[*kind as usize].insert(name.clone(), subscriber.add(&topic));
     }
 
     pub(super) fn remove(&mut self, kind: TopicKind, name: &Bytes) {
-        if let Some((name, namespace)) = self.topics[kind as usize].remove_entry(name)
+        if let Some((name, space)) = self.topics[kind as usize].remove_entry(name)
             && let Some(subscriber) = &self.subscriber
         {
             self.bytes -= size_of_topic(&name, self.sources.remove(subscriber, kind, &name));
             subscriber.remove(&Topic {
-                namespace,
+                namespace: space.to_string(),
                 kind,
                 name,
             });
@@ -119,7 +119,8 @@ impl Subscriptions {
     /// Returns each channel by whose name the connection has subscribed to a message.
     pub(super) fn channels_for(&self, message: &Message) -> impl Iterator<Item = Bytes> {
         let kind = kind_of(message.is_sharded);
-        let is_named = self.topics[kind as usize].get(&message.channel) == Some(&message.namespace);
+        let space = self.topics[kind as usize].get(&message.channel);
+        let is_named = space.is_some_and(|space| space_includes(space, &message.namespace));
 
         let of_sources = self
             .sources
@@ -132,7 +133,9 @@ impl Subscriptions {
     pub(super) fn patterns_for(&self, message: &Message) -> impl Iterator<Item = (&Bytes, Bytes)> {
         let in_namespace = self.topics[TopicKind::Pattern as usize]
             .iter()
-            .filter(move |(_, namespace)| !message.is_sharded && **namespace == message.namespace)
+            .filter(move |(_, space)| {
+                !message.is_sharded && space_includes(space, &message.namespace)
+            })
             .map(move |(pattern, _)| (pattern, message.channel.clone()));
 
         in_namespace.chain(self.sources.candidates(TopicKind::Pattern, message))

@@ -2,12 +2,15 @@
 //!
 //! The state machine delivers each message when it applies its log entry, so all subscribers see one order.
 //!
+//! A message is published in one namespace. A subscription is in a *space*, which gets the messages of one namespace, or
+//! of [several](joint_space). So it takes the same memory for any number of namespaces.
+//!
 //! # Invariants
 //!
 //! - A subscriber gets every message after its subscription, or learns that it is [`Lost`].
 //! - All inboxes together take at most their limit. Beyond that, the subscriber that lags most is lost.
 //! - A message stays in an inbox until its subscriber has sent it. So all subscribers share one copy, which counts once.
-//! - No pattern is matched here. A subscriber with patterns gets all messages of the namespace, so an expensive
+//! - No pattern is matched here. A subscriber with patterns gets all messages of its space, so an expensive
 //!   pattern delays only its owner.
 
 use std::{
@@ -34,9 +37,23 @@ const SLOT_BYTES: usize = 16;
 /// The size after which a list of topics ends.
 const LIST_BYTES: usize = 8 << 20;
 
-/// A channel or pattern in a namespace.
+/// Separates the namespaces in the name of a space. No name of a namespace has it.
+const SEPARATOR: &str = ",";
+
+/// Returns the space that gets the messages of all these namespaces, which must differ.
+pub fn joint_space(namespaces: &[&str]) -> String {
+    namespaces.join(SEPARATOR)
+}
+
+/// Returns whether a space gets the messages of a namespace.
+pub fn space_includes(space: &str, namespace: &str) -> bool {
+    space.split(SEPARATOR).any(|name| name == namespace)
+}
+
+/// A channel or pattern in a space.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Topic {
+    /// A namespace, or the [`joint_space`] of several.
     pub namespace: String,
     pub kind: TopicKind,
     pub name: Bytes,
@@ -102,9 +119,88 @@ struct Space {
     patterns: BTreeMap<Bytes, u64>,
 }
 
+impl Space {
+    /// Returns the subscribers of the channel of a message, and all that have a pattern. One may appear twice.
+    fn inboxes(&self, message: &Message) -> impl Iterator<Item = &Arc<Inbox>> + use<'_> {
+        let kind = kind_of(message.is_sharded);
+        let named = self.topics.get(&(kind, message.channel.clone()));
+
+        // Patterns do not apply to sharded channels.
+        let matching = (kind == TopicKind::Channel).then_some(&self.matching);
+        let matching = matching.into_iter().flat_map(HashMap::values);
+        let named = named.into_iter().flat_map(Inboxes::values);
+        named.chain(matching.map(|(inbox, _)| inbox))
+    }
+
+    /// Returns the topics that a list asks for, with the number of their subscribers.
+    fn list<'a>(&'a self, list: &'a ListTopics) -> Box<dyn Iterator<Item = (Bytes, u64)> + 'a> {
+        let counted = |((kind, name), inboxes): (&(TopicKind, Bytes), &Inboxes)| {
+            (*kind == list.kind).then(|| (name.clone(), inboxes.len() as u64))
+        };
+        match (&list.names, list.kind) {
+            (_, TopicKind::Pattern) => {
+                let patterns = self.patterns.iter();
+                Box::new(patterns.map(|(pattern, count)| (pattern.clone(), *count)))
+            }
+            (None, _) => Box::new(self.topics.iter().filter_map(counted)),
+            (Some(names), kind) => {
+                let found = names
+                    .iter()
+                    .filter_map(move |name| self.topics.get_key_value(&(kind, name.clone())));
+                Box::new(found.filter_map(counted))
+            }
+        }
+    }
+}
+
+/// The spaces that have subscriptions.
+#[derive(Default)]
+struct Spaces {
+    by_name: HashMap<Arc<str>, Space>,
+    /// The names of those that get the messages of each namespace.
+    by_namespace: HashMap<String, Vec<Arc<str>>>,
+}
+
+impl Spaces {
+    /// Returns those that get the messages of a namespace.
+    fn of(&self, namespace: &str) -> impl Iterator<Item = &Space> + use<'_> {
+        let names = self.by_namespace.get(namespace).into_iter().flatten();
+        names.filter_map(|name| self.by_name.get(name))
+    }
+
+    /// Returns a space with the shared copy of its name. A missing one is added.
+    fn open(&mut self, name: &str) -> (Arc<str>, &mut Space) {
+        let shared = match self.by_name.get_key_value(name) {
+            Some((shared, _)) => Arc::clone(shared),
+            None => {
+                let shared = Arc::from(name);
+                for namespace in name.split(SEPARATOR) {
+                    let names = self.by_namespace.entry(namespace.to_owned()).or_default();
+                    names.push(Arc::clone(&shared));
+                }
+                shared
+            }
+        };
+        (Arc::clone(&shared), self.by_name.entry(shared).or_default())
+    }
+
+    fn remove(&mut self, name: &str) {
+        self.by_name.remove(name);
+        for namespace in name.split(SEPARATOR) {
+            let Some(names) = self.by_namespace.get_mut(namespace) else {
+                continue;
+            };
+            names.retain(|other| **other != *name);
+            if names.is_empty() {
+                self.by_namespace.remove(namespace);
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 struct State {
-    spaces: HashMap<String, Space>,
+    spaces: Spaces,
     inboxes: Inboxes,
     delivered: u64,
 }
@@ -154,19 +250,9 @@ impl Channels {
         let used = &self.0.used;
         for message in messages {
             let state = &mut *self.0.state.lock();
-            let Some(space) = state.spaces.get(&message.namespace) else {
+            if !state.spaces.by_namespace.contains_key(&message.namespace) {
                 continue;
-            };
-
-            // Find the subscribers of the channel, and all that have a pattern. Patterns do not apply to sharded
-            // channels.
-            let kind = kind_of(message.is_sharded);
-            let named = space.topics.get(&(kind, message.channel.clone()));
-            let matching = space
-                .matching
-                .values()
-                .filter(|_| kind == TopicKind::Channel);
-            let inboxes = named.into_iter().flat_map(Inboxes::values);
+            }
 
             // All inboxes share one letter, so its size counts once.
             state.delivered += 1;
@@ -179,7 +265,8 @@ impl Channels {
 
             // A subscriber with both the channel and a pattern appears twice here. `last` makes sure that it gets the
             // letter once.
-            for inbox in inboxes.chain(matching.map(|(inbox, _)| inbox)) {
+            let spaces = state.spaces.of(&letter.message.namespace);
+            for inbox in spaces.flat_map(|space| space.inboxes(&letter.message)) {
                 let mut queue = inbox.queue.lock();
                 if !queue.is_lost && queue.last != state.delivered {
                     (queue.last, queue.bytes) = (state.delivered, queue.bytes + letter.size());
@@ -240,7 +327,7 @@ impl Channels {
 
     /// Returns whether anybody has subscribed to a topic in a namespace.
     pub fn has_subscribers(&self, namespace: &str) -> bool {
-        self.0.state.lock().spaces.contains_key(namespace)
+        self.0.state.lock().spaces.of(namespace).next().is_some()
     }
 
     /// Returns whether anybody has subscribed to keyspace notifications.
@@ -253,6 +340,7 @@ impl Channels {
         let state = self.0.state.lock();
         let spaces = state
             .spaces
+            .by_name
             .iter()
             .filter(|(name, _)| namespace_of(name).is_some());
         for (_, space) in spaces {
@@ -270,54 +358,30 @@ impl Channels {
         mut matches: impl FnMut(&Bytes) -> bool,
     ) -> u64 {
         let state = self.0.state.lock();
-        let Some(space) = state.spaces.get(namespace) else {
-            return 0;
-        };
-        let named = space
-            .topics
-            .get(&(kind, channel.clone()))
-            .map_or(0, Inboxes::len);
-        let patterns = space.patterns.iter().filter(|_| kind == TopicKind::Channel);
-        named as u64
-            + patterns
-                .filter(|(it, _)| matches(it))
-                .map(|(_, count)| count)
-                .sum::<u64>()
+        let mut receivers = 0;
+        for space in state.spaces.of(namespace) {
+            let named = space.topics.get(&(kind, channel.clone()));
+            receivers += named.map_or(0, Inboxes::len) as u64;
+
+            let patterns = space.patterns.iter().filter(|_| kind == TopicKind::Channel);
+            let matching = patterns.filter(|(pattern, _)| matches(pattern));
+            receivers += matching.map(|(_, count)| count).sum::<u64>();
+        }
+        receivers
     }
 
-    /// Returns the number of the different patterns in a namespace.
+    /// Returns the number of the patterns with which each message of a namespace is compared.
     pub fn patterns(&self, namespace: &str) -> usize {
         let state = self.0.state.lock();
-        state
-            .spaces
-            .get(namespace)
-            .map_or(0, |space| space.patterns.len())
+        let spaces = state.spaces.of(namespace);
+        spaces.map(|space| space.patterns.len()).sum()
     }
 
-    /// Returns topics with the number of their subscribers: at most about 8 MiB.
+    /// Returns topics with the number of their subscribers: at most about 8 MiB. A name appears once for each space.
     pub fn topics(&self, list: &ListTopics) -> Vec<(Bytes, u64)> {
         let state = self.0.state.lock();
-        let Some(space) = state.spaces.get(&list.namespace) else {
-            return Vec::new();
-        };
-        let counted = |((kind, name), inboxes): (&(TopicKind, Bytes), &Inboxes)| {
-            (*kind == list.kind).then(|| (name.clone(), inboxes.len() as u64))
-        };
-        let all: Box<dyn Iterator<Item = (Bytes, u64)>> = match (&list.names, list.kind) {
-            (_, TopicKind::Pattern) => Box::new(
-                space
-                    .patterns
-                    .iter()
-                    .map(|(it, count)| (it.clone(), *count)),
-            ),
-            (None, _) => Box::new(space.topics.iter().filter_map(counted)),
-            (Some(names), kind) => {
-                let found = names
-                    .iter()
-                    .filter_map(move |it| space.topics.get_key_value(&(kind, it.clone())));
-                Box::new(found.filter_map(counted))
-            }
-        };
+        let spaces = state.spaces.of(&list.namespace);
+        let all = spaces.flat_map(|space| space.list(list));
         let mut bytes = 0;
         let fitting = all.take_while(|(name, _)| {
             bytes += name.len() + size_of::<(Bytes, u64)>();
@@ -344,15 +408,15 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    /// Adds a topic that the subscriber lacks.
-    pub fn add(&self, topic: &Topic) {
+    /// Adds a topic that the subscriber lacks. Returns the name of its space, in a copy that all subscriptions share.
+    pub fn add(&self, topic: &Topic) -> Arc<str> {
         let is_notified = namespace_of(&topic.namespace).is_some();
         self.channels
             .0
             .notified
             .fetch_add(is_notified.into(), Relaxed);
         let mut state = self.channels.0.state.lock();
-        let space = state.spaces.entry(topic.namespace.clone()).or_default();
+        let (shared, space) = state.spaces.open(&topic.namespace);
         let inbox = Arc::clone(&self.inbox);
         if topic.kind == TopicKind::Pattern {
             space.matching.entry(self.id).or_insert((inbox, 0)).1 += 1;
@@ -361,6 +425,7 @@ impl Subscriber {
             let name = (topic.kind, topic.name.clone());
             space.topics.entry(name).or_default().insert(self.id, inbox);
         }
+        shared
     }
 
     /// Removes a topic that the subscriber has.
@@ -371,7 +436,7 @@ impl Subscriber {
             .notified
             .fetch_sub(is_notified.into(), Relaxed);
         let mut state = self.channels.0.state.lock();
-        let Some(space) = state.spaces.get_mut(&topic.namespace) else {
+        let Some(space) = state.spaces.by_name.get_mut(&*topic.namespace) else {
             return;
         };
         let name = (topic.kind, topic.name.clone());
@@ -525,6 +590,7 @@ mod tests {
             quick.remove(topic);
         }
         assert_eq!(channels.0.used.load(Relaxed), 0);
-        assert!(channels.0.state.lock().spaces.is_empty());
+        let spaces = &channels.0.state.lock().spaces;
+        assert!(spaces.by_name.is_empty() && spaces.by_namespace.is_empty());
     }
 }

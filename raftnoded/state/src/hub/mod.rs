@@ -55,7 +55,7 @@ use tokio::{sync::mpsc, time::timeout_at};
 
 use crate::state_machine::{Event, EventKind, KeyRange, LargeChangeEvents, Purge};
 pub use bookmarks::Bookmarks;
-pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
+pub use channels::{Channels, Lost, Subscriber, Topic, joint_space, kind_of, space_includes};
 pub use erased::Erasures;
 pub use guard::Guard;
 use history::{History, Progress, Search};
