@@ -139,6 +139,18 @@ async fn notifications_reach_a_subscriber_of_any_database_and_member() {
 
 simulated!(notifications_reach_a_subscriber_of_any_database_and_member);
 
+#[tokio::test]
+async fn a_pattern_that_starts_with_a_wildcard_gets_notifications() {
+    let cluster = Cluster::single(&[]).await;
+    let [mut subscriber, mut client] = [0; 2].map(|_| Client::connect(cluster.address(0)));
+    subscriber.run("PSUBSCRIBE *:del");
+    client.run("CONFIG SET notify-keyspace-events EA; SELECT 2; SET k v; DEL k");
+    assert_eq!(
+        subscriber.receive(),
+        "[pmessage *:del __keyevent@2__:del k]"
+    );
+}
+
 async fn notifications_have_the_names_and_the_order_of_redis() {
     let cluster = Cluster::single(&[]).await;
     let [mut subscriber, mut client] = [0; 2].map(|_| Client::connect(cluster.address(0)));

@@ -90,12 +90,9 @@ pub(super) fn of(
         return namespace.map(of).into_iter().collect();
     }
 
-    // Of the rest, only `*` and patterns whose prefix fits a notification get sources. Other patterns without a prefix
-    // are unlikely to be meant for notifications, and each source takes memory.
+    // Of the rest, only patterns can match a notification. One without a prefix always can.
     let may_match = |start: &[u8]| start.starts_with(&prefix) || prefix.starts_with(start);
-    if kind != TopicKind::Pattern
-        || !(name == "*" || (!prefix.is_empty() && (may_match(KEYSPACE) || may_match(KEYEVENT))))
-    {
+    if kind != TopicKind::Pattern || !(may_match(KEYSPACE) || may_match(KEYEVENT)) {
         return Vec::new();
     }
 
