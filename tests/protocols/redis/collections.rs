@@ -2,7 +2,7 @@
 
 use crate::harness::{
     cluster::{Cluster, wait_for},
-    resp::Client,
+    resp::{Client, eval},
 };
 
 async fn an_expired_collection_leaves_no_element_behind() {
@@ -45,3 +45,45 @@ async fn a_hash_may_be_larger_than_a_value() {
 }
 
 simulated!(a_hash_may_be_larger_than_a_value);
+
+#[tokio::test]
+async fn no_command_changes_a_hash_as_a_string_or_a_string_as_a_hash() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    client.run(r#"HSET hash a 1; SET text {"a":"1"}"#);
+
+    for command in [
+        "APPEND hash x",
+        "SETRANGE hash 0 x",
+        "SETBIT hash 0 1",
+        "BITFIELD hash SET u8 0 1",
+        "INCR hash",
+        "INCRBYFLOAT hash 1",
+        "GETSET hash x",
+        "SET hash x GET",
+        "SET hash x GET EXAT 2100000000",
+        "GETDEL hash",
+        "GETEX hash EX 100",
+        "GETEX hash EXAT 2100000000",
+        "HSET text b 2",
+        "HSETNX text b 2",
+        "HDEL text a",
+        "HINCRBY text a 1",
+        "HINCRBYFLOAT text a 1",
+    ] {
+        let script = format!("return redis.pcall('{}')", command.replace(' ', "', '"));
+        for reply in [
+            client.run(command),
+            client.pipeline(&[eval(&script)]).concat(),
+        ] {
+            assert!(reply.starts_with("-WRONGTYPE "), "{command}: {reply}");
+        }
+    }
+    assert_eq!(
+        client.run("HGETALL hash; TTL hash; GET text"),
+        r#"[a 1]; -1; {"a":"1"}"#
+    );
+
+    // A plain SET replaces a key of any type.
+    assert_eq!(client.run("SET hash x; TYPE hash"), "OK; string");
+}

@@ -7,6 +7,7 @@
 //! | layer | job |
 //! | --- | --- |
 //! | [`run`](mod@run) | Takes the steps of a Redis pipeline, transaction or script. |
+//! | [`value_types`] | Keeps a step from changing a hash as a string, or a string as a hash. |
 //! | [`script`] | Stores the texts of scripts. |
 //! | [`settings`] | Changes all settings of a namespace at once. |
 //! | [`etcd`] | Runs the requests of etcd clients. |
@@ -53,6 +54,7 @@ mod session;
 pub(super) mod settings;
 pub(super) mod txn;
 pub(super) mod undo;
+mod value_types;
 
 use common::protocol::{Command, Outcome};
 use raftnoded_base::engine::EngineError;

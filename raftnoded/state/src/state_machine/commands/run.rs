@@ -16,7 +16,7 @@ use super::{
     collections::{self, series, shrink},
     delete, edit,
     executor::{Mode, execute},
-    float, moves, put, script, txn,
+    float, moves, put, script, txn, value_types,
 };
 use crate::state_machine::context::{Origin, bits, elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::feature::Feature;
@@ -188,6 +188,8 @@ fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, Stor
 
 /// Runs one step. A refusal is returned as an error, which [`as_result`] turns into the step's result if it can.
 fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError> {
+    value_types::check(store, step)?;
+
     Ok(match step {
         Step::Get(get) => {
             bloom::charge(store, &get.items)?;

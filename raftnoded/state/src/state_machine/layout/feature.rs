@@ -74,6 +74,8 @@ pub(crate) enum Feature {
     PrivateMoves,
     /// TTLs and tokens run on during an outage.
     CountedOutages,
+    /// No step changes a hash as a string, or a string as a hash.
+    DistinctHashes,
 }
 
 impl Feature {
@@ -100,7 +102,8 @@ impl Feature {
             | Self::Claims
             | Self::ExactMerges
             | Self::PrivateMoves
-            | Self::CountedOutages => 6,
+            | Self::CountedOutages
+            | Self::DistinctHashes => 6,
         };
         level >= first_level
     }

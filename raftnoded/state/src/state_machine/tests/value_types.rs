@@ -80,6 +80,25 @@ fn a_write_keeps_or_replaces_the_type() {
 }
 
 #[test]
+fn a_step_of_an_old_log_still_changes_a_hash_as_a_string() {
+    for (level, expected) in [(5, Text), (6, Hash)] {
+        let mut store = at_level(level);
+        store.submit(set_field()).unwrap();
+        let append = Step::Edit(Edit {
+            namespace: SPACE.to_owned(),
+            key: "k".into(),
+            change: ValueChange::Append(" ".into()),
+        });
+        let run = Run {
+            steps: vec![append],
+            ..Run::default()
+        };
+        store.submit(Command::Run(run)).unwrap();
+        assert_eq!(store.types(), [Some(expected)], "level {level}");
+    }
+}
+
+#[test]
 fn an_earlier_level_stores_no_type() {
     let mut store = at_level(1);
     store.submit(set_field()).unwrap();
