@@ -143,7 +143,7 @@ pub(super) fn table() -> Vec<Row> {
         refused("SRANDMEMBER long-set -10000"),
         one("SMISMEMBER set", numbers(LONG), Success),
         one("ZMSCORE zset", numbers(LONG), Success),
-        one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success).long(),
+        one("XREAD BLOCK 1 STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success).long(),
         transaction("LPOS list missing", 1000, Refusal(TOO_MUCH_WORK)).long(),
         transaction("SMEMBERS set", 1000, Refusal("the limit is 34603008")).long(),
         // Patterns.

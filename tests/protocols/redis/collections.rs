@@ -2,7 +2,7 @@
 
 use crate::harness::{
     cluster::{Cluster, wait_for},
-    resp::{Client, eval},
+    resp::{Client, command, eval},
 };
 
 async fn an_expired_collection_leaves_no_element_behind() {
@@ -86,4 +86,17 @@ async fn no_command_changes_a_hash_as_a_string_or_a_string_as_a_hash() {
 
     // A plain SET replaces a key of any type.
     assert_eq!(client.run("SET hash x; TYPE hash"), "OK; string");
+}
+
+#[tokio::test]
+async fn xread_returns_all_items_unless_it_blocks() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    let add = |id| command(&format!("XADD log {id} f v"));
+    client.pipeline(&Vec::from_iter((1..=10_001).map(add)));
+
+    let mut count = |command: &str| client.run(command).matches("[f v]").count();
+    assert_eq!(count("XREAD STREAMS log 0"), 10_001);
+    assert_eq!(count("XREAD COUNT 9000 STREAMS log a b 0 0 0"), 9000);
+    assert_eq!(count("XREAD BLOCK 0 STREAMS log 0"), 10_000);
 }

@@ -19,10 +19,10 @@ use super::{
 /// The most items that a trim with `~` removes, as in Redis.
 const APPROXIMATE_LIMIT: u64 = 10_000;
 
-/// The most items that XREAD returns for a stream without COUNT. The client asks again for the others.
+/// The most items that a consumer gets from a stream without COUNT. It asks again for the others.
 pub(super) const READ_LIMIT: u64 = 10_000;
 
-/// The most items that XREAD returns for several streams together, even with COUNT.
+/// The most items that a consumer gets from several streams together, even with COUNT.
 const SHARED_LIMIT: u64 = 20_000;
 
 fn invalid_id() -> Reply {
@@ -238,6 +238,18 @@ pub(super) fn range<const REVERSED: bool>(request: Request, run: &mut OpenRun) -
     })
 }
 
+/// Returns the most items of each stream for a consumer: a client that waits for items, or reads them for a group.
+///
+/// A consumer asks again in any case. So it gets a backlog in batches, as if the later items had not arrived yet. An error
+/// for a large backlog would stop it for good.
+fn batch_size(count: Option<u64>, streams: usize) -> u64 {
+    let limit = count.unwrap_or(READ_LIMIT);
+    match streams {
+        1 => limit,
+        _ => limit.min(SHARED_LIMIT.div_ceil(streams as u64)),
+    }
+}
+
 /// The arguments of XREAD and XREADGROUP.
 pub(super) struct Read {
     /// The most items of each stream.
@@ -255,15 +267,14 @@ pub(super) struct Read {
 impl Read {
     pub(super) fn parse(request: &Request) -> Plan<Self> {
         let is_of_group = request[0].eq_ignore_ascii_case(b"xreadgroup");
-        let (mut limit, mut block, mut group, mut needs_ack, mut at) =
-            (READ_LIMIT, None, None, true, 1);
+        let (mut count, mut block, mut group, mut needs_ack, mut at) = (None, None, None, true, 1);
 
         // Each arm returns the number of arguments that it has used. STREAMS is the last option.
         while let [name, rest @ ..] = &request[at..] {
             at += match (&*option(name), rest) {
                 ("count", [value, ..]) => {
                     let given = u64::try_from(integer(value)?).ok();
-                    limit = given.filter(|it| *it > 0).unwrap_or(READ_LIMIT);
+                    count = given.filter(|count| *count > 0);
                     2
                 }
                 ("block", [value, ..]) => {
@@ -289,11 +300,14 @@ impl Read {
                     )));
                 }
                 ("streams", [_, ..]) => {
-                    // All keys come first, then an id for each. Several streams share a limit.
+                    // All keys come first, then an id for each.
                     let (first, streams) = (at + 1, rest.len() / 2);
-                    if streams > 1 {
-                        limit = limit.min(SHARED_LIMIT.div_ceil(streams as u64));
-                    }
+
+                    // A plain XREAD asks what the streams have, so it gets all of that, or an error.
+                    let limit = match is_of_group || block.is_some() {
+                        true => batch_size(count, streams),
+                        false => count.unwrap_or(u64::MAX),
+                    };
                     return Ok(Self {
                         limit,
                         block,
