@@ -48,6 +48,31 @@ async fn each_member_shows_a_write_at_once_and_to_other_protocols() {
 
 simulated!(each_member_shows_a_write_at_once_and_to_other_protocols);
 
+async fn a_read_in_a_transaction_names_the_revision_that_it_saw() {
+    let (_cluster, client) = start(&[]).await;
+    client.call(Put::new("k", "old")).await.unwrap();
+    let operations: [Operation; 3] = [
+        Range::key("k").into(),
+        Put::new("k", "new").into(),
+        Range::key("k").into(),
+    ];
+    let ran = client.call(Txn::of(operations)).await.unwrap();
+
+    for (position, value) in [(0, "old"), (2, "new")] {
+        let page = ran.answers[position].page.as_ref().unwrap();
+        assert_eq!(page.pairs[0].value, value);
+        let again = Range {
+            revision: page.header.revision,
+            ..Range::key("k")
+        };
+        assert_eq!(client.call(again).await.unwrap().pairs[0].value, value);
+    }
+    let last = ran.answers[2].page.as_ref().unwrap();
+    assert_eq!(ran.header.revision, last.pairs[0].revision);
+}
+
+simulated!(a_read_in_a_transaction_names_the_revision_that_it_saw);
+
 async fn a_compaction_refuses_etcd_clients_and_keeps_the_history() {
     let (cluster, client) = start(&[]).await;
     let first = client

@@ -59,7 +59,20 @@ async fn run<M: Message, R: Message>(
     let ((txn, consistency), upload) = call.receive(body, convert).await?;
     let (Reply { revision, answers }, memory) = call.run(txn, consistency).await?;
     drop(upload);
-    let response = response_of(&mut answers.into_iter(), &call.header(revision));
+
+    // An operation before the first change has seen the previous revision. A client that reads or watches from the
+    // header of that operation relies on it.
+    let first_change = answers.iter().position(changes_keys).unwrap_or(0);
+    let (total, header) = (answers.len(), call.header(revision));
+    let header_at = |remaining: usize| {
+        let is_before_change = total - remaining <= first_change;
+        header.clone().map(|header| Header {
+            revision: header.revision - i64::from(is_before_change),
+            ..header
+        })
+    };
+
+    let response = response_of(&mut answers.into_iter(), &header_at);
     call.send(response.and_then(select).ok_or_else(mismatch)?, memory)
         .await
 }
@@ -298,30 +311,39 @@ fn check_writes(operations: &[Operation]) -> Result<(), Status> {
     }
 }
 
-/// Returns the response for the next answer, and for those that belong to it.
+fn changes_keys(answer: &Answer) -> bool {
+    match answer {
+        Answer::Put(_) => true,
+        Answer::Deleted(page) => page.count > 0,
+        Answer::Range(_) | Answer::Branch { .. } | Answer::Lease(_) | Answer::Revoked(_) => false,
+    }
+}
+
+/// Returns the response for the next answer, and for those that belong to it. `header_at` gets the number of the answers
+/// that remain after a response.
 fn response_of(
     answers: &mut std::vec::IntoIter<Answer>,
-    header: &Option<Header>,
+    header_at: &dyn Fn(usize) -> Option<Header>,
 ) -> Option<ResponseOp> {
-    let (mut response, header) = (ResponseOp::default(), header.clone());
+    let mut response = ResponseOp::default();
     let pairs = |pairs: Vec<_>| pairs.into_iter().map(KeyValue::from).collect();
 
     match answers.next()? {
         Answer::Range(page) => {
             response.response_range = Some(RangeResponse {
-                header,
+                header: header_at(answers.len()),
                 kvs: pairs(page.pairs),
                 more: page.has_more,
                 count: page.count.cast_signed(),
             });
         }
         Answer::Put(previous) => {
-            let prev_kv = previous.map(KeyValue::from);
+            let (header, prev_kv) = (header_at(answers.len()), previous.map(KeyValue::from));
             response.response_put = Some(PutResponse { header, prev_kv });
         }
         Answer::Deleted(page) => {
             response.response_delete_range = Some(DeleteRangeResponse {
-                header,
+                header: header_at(answers.len()),
                 deleted: page.count.cast_signed(),
                 prev_kvs: pairs(page.pairs),
             });
@@ -333,10 +355,10 @@ fn response_of(
             // The next `own` answers belong to this branch, including nested ones. `later` answers remain after them.
             let (later, mut responses) = (answers.len().checked_sub(own as usize)?, Vec::new());
             while answers.len() > later {
-                responses.push(response_of(answers, &header)?);
+                responses.push(response_of(answers, header_at)?);
             }
             response.response_txn = Some(TxnResponse {
-                header,
+                header: header_at(answers.len()),
                 succeeded: holds,
                 responses,
             });
