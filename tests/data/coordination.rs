@@ -4,14 +4,17 @@ use std::{
     fs,
     io::{BufRead, BufReader},
     path::{Path, PathBuf},
+    pin::pin,
     process::{Child, Command, ExitStatus, Stdio},
     sync::mpsc::{Receiver, channel},
     thread,
+    time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::timeout;
 
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, client_of, wait_for};
 
 /// A `raftctl` process in the background.
 struct Running(Child);
@@ -124,6 +127,59 @@ async fn a_lock_passes_to_the_next_waiter_with_a_higher_token() {
         .run(&["lock", "default", "l", "--wait", "10s", "--", "true"]);
     assert_eq!(free.code, 0, "{}", free.stderr);
 }
+
+#[tokio::test]
+async fn a_holder_whose_key_is_deleted_stops_before_the_next_one_starts() {
+    let cluster = Cluster::start(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let [first, second] = files(&cluster);
+    let slow_to_stop = r#"
+        trap 'touch "$F.stopping"' TERM; echo "$RAFTNODE_FENCING_TOKEN" > "$F"
+        until [ -e "$F.go" ]; do sleep 0.02; done"#;
+    let holder = lock(&cluster, &first, "10m", slow_to_stop);
+    let one = token(&first).await;
+
+    let deleted = raftctl.run(&["del", "default", "--prefix", "l", "--yes"]);
+    assert_eq!(deleted.code, 0, "{}", deleted.stderr);
+    let refused = raftctl.run(&["lock", "default", "l", "--wait", "0s", "--", "true"]);
+    assert_eq!(refused.code, 4, "{}", refused.stderr);
+    assert!(refused.stderr.contains(&format!("deleted (token {one})")));
+
+    // The holder releases its lease after its command has ended, so nobody waits for the TTL.
+    let _waiter = lock(&cluster, &second, "10m", HOLD);
+    let stopping = first.with_extension("stopping");
+    wait_for("SIGTERM", async || stopping.exists().then_some(())).await;
+    fs::write(first.with_extension("go"), "").expect("file");
+    assert_eq!(holder.ended().await.code(), Some(1));
+    assert!(token(&second).await > one);
+}
+
+async fn a_waiter_outwaits_a_holder_without_a_key_and_tells_the_watchers() {
+    let cluster = Cluster::single(&[]).await;
+    let space = client_of(&[cluster.address(0)]).namespace("default");
+    let holder = space.lock("l").await.expect("lock");
+    let waiter = space
+        .lock("l")
+        .value("next")
+        .enqueue()
+        .await
+        .expect("place");
+
+    space.delete(holder.key().clone()).await.expect("delete");
+    holder.lost().await;
+    assert!(!waiter.is_held().await.expect("queue"));
+    let shown = space.holder(b"l").await.expect("queue").expect("holder");
+    assert_eq!((shown.create_revision, shown.version), (holder.token(), 0));
+
+    let mut held = pin!(waiter.held());
+    assert!(timeout(Duration::from_secs(1), &mut held).await.is_err());
+    holder.release().await.expect("release");
+    held.await.expect("lock");
+    let shown = waiter.holder().await.expect("holder");
+    assert_eq!((&shown.value[..], shown.version), (&b"next"[..], 2));
+}
+
+simulated!(a_waiter_outwaits_a_holder_without_a_key_and_tells_the_watchers);
 
 #[tokio::test]
 async fn a_holder_that_is_paused_for_too_long_loses_the_lock() {

@@ -5,6 +5,9 @@
 //! own, so a release wakes only the next contender (Hunt et al., "ZooKeeper: Wait-free coordination
 //! for Internet-scale systems", 2010, section 2.4, "Simple locks without herd effect").
 //!
+//! A key can vanish while its contender still works, for example in a flush or an eviction. So the cluster also keeps
+//! each place until its lease ends, and the first contender with a key waits for the earlier places without one.
+//!
 //! # Caveats
 //!
 //! A process may be paused for longer than its lease lasts. When it resumes, another process may hold
@@ -21,11 +24,9 @@ use tokio::{sync::watch, task::JoinHandle};
 use super::{Client, Namespace, Start, Watch, WatchItem, WatchOptions};
 use crate::{
     error::Error,
-    types::{Entry, EventKind, LeaseId, Rejection, Revision, WatchTarget},
+    protocol::{FirstPlace, Place, contender_key, lock_prefix},
+    types::{Consistency, Entry, LeaseId, Rejection, Revision, WatchTarget},
 };
-
-/// The number of hexadecimal digits of a lease in the key of a contender, `NAME/LEASE`.
-const LEASE_DIGITS: usize = 16;
 
 /// The default TTL of a lock.
 const TTL: Duration = Duration::from_secs(10);
@@ -41,6 +42,9 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The longest time between two reads of a key, in case its watch stalls.
 const RECHECK: Duration = Duration::from_secs(10);
+
+/// The pause between two reads of a place without a key. No watch tells when it ends.
+const POLL: Duration = Duration::from_millis(100);
 
 /// A request for a lock. Await it to wait for the lock.
 #[must_use = "a lock is requested when it is awaited"]
@@ -146,7 +150,7 @@ impl LockRequest {
         let every = self.renew_every.unwrap_or(ttl).max(MIN_PAUSE).min(ttl / 3);
 
         let prefix: Bytes = [&self.name[..], b"/"].concat().into();
-        let key: Bytes = [&prefix[..], place_of(lease).as_bytes()].concat().into();
+        let key = contender_key(&prefix, lease);
 
         // Start the renewals before the write, because a failover may delay it for longer than the lease lasts.
         let keeper = keep_alive(space.clone(), key.clone(), lease, (ttl, every), keep);
@@ -232,13 +236,52 @@ impl Namespace {
 
     /// Returns the entry of the contender that holds a lock or was elected, if there is one.
     ///
+    /// A holder whose key was deleted keeps the name until its lease ends. Its entry has version 0 and no value.
+    ///
     /// # Errors
     /// See [`Error`].
     pub async fn holder(&self, name: &[u8]) -> Result<Option<Entry>, Error> {
-        let prefix: Bytes = [name, b"/"].concat().into();
+        self.holder_below(&[name, b"/"].concat().into()).await
+    }
+
+    async fn holder_below(&self, prefix: &Bytes) -> Result<Option<Entry>, Error> {
+        let mut place = self.first_place(prefix).await?;
+        loop {
+            let entry = self.first_contender(prefix).await?;
+            let precedes = |place: &Place| {
+                let first = entry.as_ref();
+                first.is_none_or(|entry| place.token < entry.create_revision)
+            };
+            let Some(keyless) = place.filter(precedes) else {
+                return Ok(entry);
+            };
+
+            // The listing also lacks a holder that has just left. So the place must still be there.
+            place = self.first_place(prefix).await?;
+            if place == Some(keyless) {
+                return Ok(Some(keyless_entry(prefix, keyless)));
+            }
+        }
+    }
+
+    /// Returns the first place in a queue, whether or not it has a key.
+    async fn first_place(&self, prefix: &Bytes) -> Result<Option<Place>, Error> {
+        let query = FirstPlace {
+            namespace: self.name.clone(),
+            prefix: prefix.clone(),
+        };
+        match self.client.read(query, Consistency::Linearizable).await {
+            // A cluster keeps no places until its upgrade from 0.6 is finished.
+            Err(Error::UpgradeRequired { .. }) => Ok(None),
+            place => place,
+        }
+    }
+
+    /// Returns the entry of the first contender that has a key.
+    async fn first_contender(&self, prefix: &Bytes) -> Result<Option<Entry>, Error> {
         // A member runs this for HTTP clients, so it must not keep the values of a whole queue.
         let earlier = |first: Option<Entry>, entry: Entry| {
-            let contender = is_contender(&entry, &prefix).then_some(entry);
+            let contender = is_contender(&entry, prefix).then_some(entry);
             let both = first.into_iter().chain(contender);
             std::future::ready(Ok(both.min_by_key(|entry| entry.create_revision)))
         };
@@ -249,9 +292,9 @@ impl Namespace {
         }
     }
 
-    async fn queue(&self, prefix: Bytes, values: bool) -> Result<Vec<Entry>, Error> {
-        let list = self.list(prefix.clone());
-        let entries = if values { list } else { list.keys_only() }.entries();
+    /// Returns the contenders that have a key, without their values.
+    async fn queue(&self, prefix: Bytes) -> Result<Vec<Entry>, Error> {
+        let entries = self.list(prefix.clone()).keys_only().entries();
         let contenders =
             entries.try_filter(|entry| std::future::ready(is_contender(entry, &prefix)));
         match contenders.try_collect().await {
@@ -264,15 +307,22 @@ impl Namespace {
 /// Whether an entry below `NAME/` is a contender: its key ends in the id of its lease. Other keys may
 /// look the same, but do not have that lease.
 fn is_contender(entry: &Entry, prefix: &[u8]) -> bool {
-    let place = entry.key.strip_prefix(prefix);
-    entry
-        .lease
-        .is_some_and(|lease| place == Some(place_of(lease).as_bytes()))
+    entry.lease.and_then(|lease| lock_prefix(&entry.key, lease)) == Some(prefix)
 }
 
-/// The last part of a contender's key.
-fn place_of(lease: LeaseId) -> String {
-    format!("{lease:0LEASE_DIGITS$x}")
+/// Returns the entry that stands for a place without a key.
+fn keyless_entry(prefix: &[u8], Place { token, lease }: Place) -> Entry {
+    Entry {
+        key: contender_key(prefix, lease),
+        value: Bytes::new(),
+        size: 0,
+        create_revision: token,
+        revision: token,
+        version: 0,
+        ttl: None,
+        lease: Some(lease),
+        bloom: None,
+    }
 }
 
 impl Contender {
@@ -301,14 +351,19 @@ impl Contender {
         Rejection::LeaseNotFound { id: self.lease }.into()
     }
 
-    /// Returns the entry of the current holder, which may be this contender.
+    /// Returns the entry of the current holder, which may be this contender. See [`Namespace::holder`].
     ///
     /// # Errors
     /// [`Rejection::LeaseNotFound`] if this contender has lost its place.
     pub async fn holder(&self) -> Result<Entry, Error> {
-        let queue = self.places(true).await?;
-        let first = queue.into_iter().min_by_key(|entry| entry.create_revision);
-        first.ok_or_else(|| self.lost_error())
+        let holder = self.namespace.holder_below(&self.prefix).await?;
+        let holder = holder.ok_or_else(|| self.lost_error())?;
+
+        // Unless the holder's entry is the key of this contender, check that the key still exists.
+        if holder.key != self.key || holder.version == 0 {
+            self.contenders().await?;
+        }
+        Ok(holder)
     }
 
     /// Returns whether this contender holds the name now.
@@ -316,8 +371,9 @@ impl Contender {
     /// # Errors
     /// [`Rejection::LeaseNotFound`] if this contender has lost its place.
     pub async fn is_held(&self) -> Result<bool, Error> {
-        let queue = self.places(false).await?;
-        Ok(queue.iter().all(|it| it.create_revision >= self.token))
+        let queue = self.contenders().await?;
+        let is_first = queue.iter().all(|it| it.create_revision >= self.token);
+        Ok(is_first && !self.has_earlier_place().await?)
     }
 
     /// Waits until this contender holds the name. After an error, call it again to keep waiting.
@@ -325,29 +381,56 @@ impl Contender {
     /// # Errors
     /// [`Rejection::LeaseNotFound`] if this contender has lost its place.
     pub async fn held(&self) -> Result<(), Error> {
+        let mut follows_keyless = false;
         loop {
-            let queue = self.places(false).await?;
+            let queue = self.contenders().await?;
             let before = queue
                 .into_iter()
                 .filter(|entry| entry.create_revision < self.token)
                 .max_by_key(|entry| entry.create_revision);
             match before {
-                None => return Ok(()),
                 Some(entry) => self.gone(entry).await?,
+                None if self.has_earlier_place().await? => {
+                    follows_keyless = true;
+                    tokio::time::sleep(POLL).await;
+                }
+                None if follows_keyless => return self.announce().await,
+                None => return Ok(()),
             }
         }
     }
 
-    /// Returns all contenders, including this one.
-    async fn places(&self, values: bool) -> Result<Vec<Entry>, Error> {
-        let queue = self.namespace.queue(self.prefix.clone(), values).await?;
+    /// Returns whether the lease of an earlier contender lives.
+    async fn has_earlier_place(&self) -> Result<bool, Error> {
+        let first = self.namespace.first_place(&self.prefix).await?;
+        Ok(first.is_some_and(|place| place.token < self.token))
+    }
+
+    /// Writes the key of this contender again. The end of a place without a key has no event, so this tells the
+    /// watchers of an election that it has a new leader.
+    async fn announce(&self) -> Result<(), Error> {
+        let entry = self.namespace.get(self.key.clone()).await?;
+        let entry = entry.ok_or_else(|| self.lost_error())?;
+
+        let put = self.namespace.put(entry.key, entry.value);
+        match put.lease(self.lease).if_present().await {
+            Err(Error::Rejected(Rejection::ConditionFailed { .. })) => Err(self.lost_error()),
+            // This contender holds the name, even if a full cluster refuses the write.
+            Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns all contenders that have a key, including this one.
+    async fn contenders(&self) -> Result<Vec<Entry>, Error> {
+        let queue = self.namespace.queue(self.prefix.clone()).await?;
         match queue.iter().any(|entry| entry.key == self.key) {
             true => Ok(queue),
             false => Err(self.lost_error()),
         }
     }
 
-    /// Waits until another contender has left the queue, or this one has lost its place.
+    /// Waits until the key of another contender has changed, or this one has lost its place.
     async fn gone(&self, other: Entry) -> Result<(), Error> {
         let mut watch = self.namespace.watch_presence(other.key);
         let mut there = false;
@@ -359,21 +442,22 @@ impl Contender {
                 item = watch.next() => item?,
             };
             match item {
-                WatchItem::Entry(_) => there = true,
+                WatchItem::Entry(entry) => there = entry.lease == other.lease,
                 WatchItem::Resync => there = false,
                 WatchItem::Ready if !there => return Ok(()),
-                WatchItem::Event(event) if event.kind != EventKind::Put => return Ok(()),
-                WatchItem::Ready | WatchItem::Event(_) => {}
+                WatchItem::Event(_) => return Ok(()),
+                WatchItem::Ready => {}
             }
         }
     }
 
     /// Waits until the place is lost, or may be: the lease has expired, or was not kept alive for its
     /// TTL, or the key was deleted, or the cluster was restored from a backup without this place.
+    ///
+    /// After the deletion of the key, the next contender waits for [`Contender::release`], or for the end of the lease.
     pub async fn lost(&self) {
         tokio::select! {
             () = self.lease_lost() => {}
-            // The next contender gets the name as soon as the key is deleted.
             () = self.namespace.wait_until_missing(self.key.clone()) => {}
         }
     }

@@ -21,9 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Actions, AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog,
-    Configure, Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
+    Configure, Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault, FirstPlace,
     HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
-    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
+    OnCollection, Place, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
@@ -301,6 +301,7 @@ requests! {
         DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),                OnlyReads;
         KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),                OnlyReads;
         ListWhole(WholeList)                 -> Whole(WholePage),                      OnlyReads;
+        FirstPlace(FirstPlace)               -> Place(Option<Place>),                  OnlyReads, Since::RELEASE_7;
     }
 }
 
@@ -334,6 +335,7 @@ pub enum QueryReply {
     CacheInfos(CacheInfos),
     KeptLogs(Vec<KeptLog>),
     Whole(WholePage),
+    Place(Option<Place>),
 }
 
 impl<P: Payload<Self>> From<P> for Command {

@@ -188,7 +188,11 @@ async fn leader(claim: &Claim<'_>, client: &Client) -> Result<Option<Entry>, Fai
             .await
         {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
-            Ok(leader) => return Ok(leader.map(|entry| Entry { ttl: None, ..entry })),
+            Ok(leader) => {
+                // A leader whose key was deleted publishes nothing, and no event will tell of its end.
+                let leader = leader.filter(|entry| entry.version > 0);
+                return Ok(leader.map(|entry| Entry { ttl: None, ..entry }));
+            }
             Err(error) => return Err(error.into()),
         }
     }

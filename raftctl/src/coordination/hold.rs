@@ -29,6 +29,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The time before the end of a lease that SIGKILL needs to take effect, unless the TTL is short.
 const KILL_TIME: Duration = Duration::from_millis(200);
 
+/// How long the release of a lost name may delay the exit. The cluster may be out of reach.
+const LOST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The code of the failure for a name that is no longer held.
 const LOST: &str = "lease_lost";
 
@@ -106,8 +109,12 @@ impl Claim<'_> {
         if holder.key == *contender.key() {
             return Ok(());
         }
-        let (value, token) = (quote(&holder.value), holder.create_revision);
-        let held_by = format!("{} is held by {value} (token {token})", self.title());
+        let process = match holder.lease.filter(|_| holder.version == 0) {
+            Some(lease) => format!("lease {lease}, whose key was deleted"),
+            None => quote(&holder.value).to_string(),
+        };
+        let token = holder.create_revision;
+        let held_by = format!("{} is held by {process} (token {token})", self.title());
         if wait != Some(Duration::ZERO) {
             self.output.note(format!("waiting: {held_by}"));
         }
@@ -211,7 +218,10 @@ impl Claim<'_> {
             [] => supervisor.prepare(idle()).await,
             _ => self.run(&contender, command, supervisor).await,
         };
-        if !ended.as_ref().is_err_and(|failure| failure.code() == LOST) {
+        if ended.as_ref().is_err_and(|failure| failure.code() == LOST) {
+            // If only the key was lost, the next holder waits for the lease. A failure is no news after a loss.
+            let _ = tokio::time::timeout(LOST_RELEASE_TIMEOUT, contender.release()).await;
+        } else {
             self.release(contender, &mut supervisor.signals).await;
         }
         ended

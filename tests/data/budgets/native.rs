@@ -277,6 +277,7 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (browse(Window::Around("many/5".into())), SOME, OK),
         (browse(Window::Keys(vec!["large".into(); Browse::ITEMS])), 2, OK),
         (browse(Window::Keys(vec!["large".into(); 50_000])), 1, TOO_LARGE),
+        (Query::FirstPlace(common::protocol::FirstPlace { namespace: name(), prefix: "job/".into() }), FLOOD, OK),
         (Query::LargeHashes(HasLargeHashes { namespace: name() }), FLOOD, OK),
         (Query::EtcdTenants(etcd::ListTenants), FLOOD, OK),
         (Query::Caches(ListCaches), SOME, OK),

@@ -339,6 +339,7 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("GET", "/v1/kv/N", "")), Some("KEYS *")),
         row("count", Read, |n, k| read(Count { namespace: n, prefix: k.into() }),
             Some(("GET", "/v1/kv/N?prefix=K&count", "")), None),
+        row("find the holder of a lock", Read, |namespace, k| read(protocol::FirstPlace { namespace, prefix: k.into() }), None, None),
         row("count all", ReadAll, |n, _| read(Count { namespace: n, ..Count::default() }), None, Some("DBSIZE")),
         row("watch", Read, |n, k| Request::Watch(changes(n, k)),
             Some(("GET", "/v1/watch/N?key=K&wait=1ms", "")), None),

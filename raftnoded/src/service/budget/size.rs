@@ -69,6 +69,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)
         | QueryReply::Lease(_)
+        | QueryReply::Place(_)
         | QueryReply::Revision(_)
         | QueryReply::View(_)
         | QueryReply::Closed(())

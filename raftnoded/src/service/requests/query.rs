@@ -171,6 +171,9 @@ impl Read for Query {
                 }
                 QueryReply::Lease(lease)
             }
+            Query::FirstPlace(query) => {
+                QueryReply::Place(state_machine::first_place(state, query)?)
+            }
             Query::GetRevision(_) => QueryReply::Revision(revision),
             Query::ListSchedules(_) => {
                 let schedules = state_machine::schedules(state)?;

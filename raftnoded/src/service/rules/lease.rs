@@ -1,14 +1,19 @@
 //! Leases. The state machine refuses a lease to other users. The rights to its keys are checked with the state.
 
-use common::types::{
-    DescribeLease, GrantLease, KeepAliveLease, ListLeases, MAX_TTL, MIN_LEASE_TTL, RevokeLease,
+use common::{
+    protocol::FirstPlace,
+    types::{
+        DescribeLease, GrantLease, KeepAliveLease, ListLeases, MAX_TTL, MIN_LEASE_TTL,
+        OperationKind, RevokeLease,
+    },
 };
+use raftnoded_state::state_machine::KeyRange;
 
 use super::{
     Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, Prerequisite, QueryPayload,
     QueryRules, RevokedLease, Shape,
 };
-use crate::service::limits::check_ttl;
+use crate::service::limits::{check_prefix, check_ttl};
 
 impl CommandPayload for GrantLease {
     const RULES: CommandRules<Self> = CommandRules {
@@ -56,4 +61,17 @@ impl QueryPayload for ListLeases {
 
 impl QueryPayload for DescribeLease {
     const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Lookup);
+}
+
+impl QueryPayload for FirstPlace {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |query| check_prefix(&query.namespace, &query.prefix),
+        rights: |query, user| user.read(&query.namespace, KeyRange::with_prefix(&query.prefix)),
+        parts: |_| 0,
+        plan: |_| Plan::Lookup,
+        activity: |query| {
+            let footprint = Footprint::key(&query.namespace, &query.prefix);
+            Label::query(OperationKind::Read, footprint)
+        },
+    };
 }

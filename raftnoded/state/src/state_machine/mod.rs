@@ -127,6 +127,7 @@ pub use derived::history::{
     retention::Shortage,
 };
 pub use derived::notifications::notified;
+pub use derived::queues::first_place;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::globals::{
     OpenError, SUPPORTED_LEVEL, allows_value_files, applied, clock, count_leases_and_sessions,

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use common::{
     Error, Rejection,
+    protocol::lock_prefix,
     types::{DescribeLease, Entry, Get, LeaseId, ListLeases},
 };
 use futures::{StreamExt, TryStreamExt, stream};
@@ -79,7 +80,7 @@ async fn load(source: Source) -> Result<Listing, Failure> {
 
 /// Returns the name of the lock, if this is the key of a contender with this lease.
 fn name_in(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
-    key.strip_suffix(format!("/{lease:016x}").as_bytes())
+    lock_prefix(key, lease)?.strip_suffix(b"/")
 }
 
 /// Returns the locks that a lease holds or waits for.

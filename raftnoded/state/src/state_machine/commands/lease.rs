@@ -19,6 +19,7 @@ use raftnoded_base::engine::{EngineError, RawKey, Reader};
 use raftnoded_base::limits::ETCD_LEASE_KEYS;
 
 use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::derived::queues;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EtcdLease, LeaseRecord, scan};
@@ -227,7 +228,7 @@ pub(crate) fn forget(store: &mut Store<'_>, id: u64) -> Result<(), EngineError> 
     if let Some(etcd) = lease.etcd {
         store.batch.delete(etcd.key().encode());
     }
-    Ok(())
+    queues::leave(store, id)
 }
 
 /// Removes an etcd lease that has ended, as far as one revision can. See [`remove_lease`].

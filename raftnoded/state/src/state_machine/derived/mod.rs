@@ -14,6 +14,7 @@
 //! | [`class`] | Says how far a write may exceed a limit. |
 //! | [`cache`] | Keeps the keys of a cache in the order of their eviction. |
 //! | [`expiry`] | Keeps each key in the index of its deadline or lease. |
+//! | [`queues`] | Keeps the place of each contender for a lock until its lease ends. |
 //! | [`parts`] | Drops the elements and blocks of a key that is gone. |
 
 pub(super) mod cache;
@@ -24,4 +25,5 @@ pub(super) mod expiry;
 pub(super) mod history;
 pub mod notifications;
 pub(super) mod parts;
+pub(super) mod queues;
 pub(super) mod quota;

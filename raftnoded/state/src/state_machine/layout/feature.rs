@@ -76,6 +76,8 @@ pub(crate) enum Feature {
     CountedOutages,
     /// No step changes a hash as a string, or a string as a hash.
     DistinctHashes,
+    /// A contender keeps its place in the queue of a lock until its lease ends, even if its key is gone.
+    LockQueues,
 }
 
 impl Feature {
@@ -103,7 +105,8 @@ impl Feature {
             | Self::ExactMerges
             | Self::PrivateMoves
             | Self::CountedOutages
-            | Self::DistinctHashes => 6,
+            | Self::DistinctHashes
+            | Self::LockQueues => 6,
         };
         level >= first_level
     }

@@ -28,7 +28,7 @@ use raftnoded_base::engine::{EngineError, RawKey, Slice};
 use super::state::Store;
 use crate::state_machine::context::{Context, Origin, bits, lookup};
 use crate::state_machine::derived::history::{self, kept::Kept};
-use crate::state_machine::derived::{class::Class, expiry, parts, quota};
+use crate::state_machine::derived::{class::Class, expiry, parts, queues, quota};
 use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::feature::Feature;
@@ -219,6 +219,9 @@ pub(crate) fn put(
     }
     let stored = record::encode_entry(&head, &put.value);
     update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
+    if let (Life::Lease(lease), None) = (life, live) {
+        queues::enter(store, (name, key), lease)?;
+    }
     let patch = match &found {
         Some(old) if old.parts_id().is_some() => {
             replace_parts(store, (space.id, key), old, &content)?

@@ -318,6 +318,15 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Lease(id) => {
                 walk.leases.insert(id, record::decode(key, &value).unwrap());
             }
+            Key::Queue(lock, token, lease) => {
+                let place = record::find(reader, Key::Place(lease)).unwrap();
+                assert_eq!(place, Some((lock, token)), "{key}");
+            }
+            Key::Place(lease) => {
+                let (lock, token) = record::decode(key, &value).unwrap();
+                record::require(reader, Key::Queue(lock, token, lease)).unwrap();
+                assert!(walk.leases.contains_key(&lease), "{key}");
+            }
             Key::Leased(lease, id, user_key) => {
                 let length = record::decode(key, &value).unwrap();
                 walk.leased.insert((lease, (id, user_key.to_vec())), length);

@@ -25,6 +25,7 @@ mod moments;
 mod moves;
 mod outages;
 mod proposal;
+mod queues;
 mod random;
 mod recent;
 mod rehearsal;

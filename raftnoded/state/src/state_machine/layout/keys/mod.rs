@@ -160,6 +160,10 @@ table! {
         => "entry {id}/{} of lease {lease}", key.escape_ascii();
     /// The native id of a lease of etcd clients. The key has the revision that created its namespace, and its id there.
     [0x42] EtcdLease(created: u64, id: u64) => "lease {id:016x} of the etcd namespace from revision {created}";
+    /// Nothing. The key is a place in the queue of the lock with this hash.
+    [0x43] Queue(lock: u128, token: u64, lease: u64) => "place {token} of lease {lease} at lock {lock:032x}";
+    /// The lock and the token of the [`Key::Queue`] that belongs to a lease.
+    [0x44] Place(lease: u64) => "place of lease {lease}";
 
     /// A `SessionRecord`, and then its small replies.
     [0x50 as SESSION] Session(id: u64) => "session {id}";
@@ -325,6 +329,12 @@ pub fn namespaces() -> Range {
 /// Returns the range of the leases of the etcd namespace that a revision has created.
 pub fn etcd_leases(created: u64) -> Range {
     let place = |id| Bound::Included(Key::EtcdLease(created, id).encode());
+    (place(0), place(u64::MAX))
+}
+
+/// Returns the range of the places in the queue of a lock.
+pub fn queue(lock: u128) -> Range {
+    let place = |number| Bound::Included(Key::Queue(lock, number, number).encode());
     (place(0), place(u64::MAX))
 }
 

@@ -247,6 +247,8 @@ fn later_kinds_keep_their_bytes() {
         (Key::Replaced(3, 1), format!("2300000003{one}")),
         (Key::Element(1, 2, b"a"), format!("24{one}0261")),
         (Key::EtcdLease(1, 2), format!("42{one}{two}")),
+        (Key::Queue(3, 1, 2), format!("43{:032x}{one}{two}", 3)),
+        (Key::Place(1), format!("44{one}")),
         (recent(Slot::Usage), format!("54{one}{two}00")),
         (recent(Slot::Bucket(3)), format!("54{one}{two}010003")),
         (
