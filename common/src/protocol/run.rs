@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Step, StepResult, TypedPut};
-use crate::types::{KeyName, Run, Touch};
+use crate::types::{KeyName, Revision, Run, Touch};
 
 /// A run whose steps belong to several actions. An action is one command of one client.
 ///
@@ -30,10 +30,23 @@ impl Actions {
     }
 }
 
+/// A run that also counts a comparison as failed if its key has changed in any way after a revision.
+///
+/// A comparison alone misses a new expiry, and a key that was created and deleted again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchedRun {
+    pub run: Run,
+    /// It must be recent, because the leader remembers only the latest changes.
+    pub since: Revision,
+}
+
 impl Command {
     /// Returns the steps of a command that has any.
     pub fn as_run(&self) -> Option<&Run> {
-        let (Self::Run(run) | Self::Actions(Actions { run, .. })) = self else {
+        let (Self::Run(run)
+        | Self::Actions(Actions { run, .. })
+        | Self::WatchedRun(WatchedRun { run, .. })) = self
+        else {
             return None;
         };
         Some(run)
@@ -41,7 +54,10 @@ impl Command {
 
     /// Like [`as_run`](Self::as_run), to change the steps.
     pub fn as_run_mut(&mut self) -> Option<&mut Run> {
-        let (Self::Run(run) | Self::Actions(Actions { run, .. })) = self else {
+        let (Self::Run(run)
+        | Self::Actions(Actions { run, .. })
+        | Self::WatchedRun(WatchedRun { run, .. })) = self
+        else {
             return None;
         };
         Some(run)

@@ -27,7 +27,7 @@ use super::{
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
-    TypedPut, Undo, WholeList, WholePage, etcd,
+    TypedPut, Undo, WatchedRun, WholeList, WholePage, etcd,
     generate::{FromPayload, Payload, Request, Retry, mismatch, payload, requests, second, since},
 };
 use crate::{error::Error, types::*};
@@ -113,6 +113,8 @@ requests! {
         SetInventory(Box<SetInventory>)            -> Done,                         NeedsTag;
         /// Runs the commands of Redis clients in order, each at its own revision.
         Actions(Actions)                           -> Ran(RunReply),                NeedsTag, Since::RELEASE_7.and(since_steps(&it.run.steps));
+        /// Runs a Redis transaction, unless a watched key has changed. The leader replaces it by a `Run`.
+        WatchedRun(WatchedRun)                     -> Ran(RunReply),                retry_of_run(&it.run), Since::RELEASE_7.and(since_steps(&it.run.steps));
     }
 }
 

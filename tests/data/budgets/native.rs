@@ -383,6 +383,7 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
         (Txn { compare: vec![compare; 14_000], ..Txn::default() }.into(), 1, TOO_LARGE),
         (txn(vec![Operation::DeletePrefix(delete_prefix("many/")); 14_000]).into(), 1, TOO_LARGE),
         (run(vec![rewrite(); 10_000], false), SOME, OK),
+        (Command::WatchedRun(common::protocol::WatchedRun { run: Run { steps: vec![rewrite(); 100], ..Run::default() }, since: 0 }), SOME, OK),
         (Command::Actions(common::protocol::Actions { run: Run { steps: vec![rewrite(); 100], ..Run::default() }, lengths: vec![1; 100] }), SOME, OK),
         (run(vec![rewrite(); 10_000], true), 1, TOO_LARGE),
         (run(create(), false), 1, OK),

@@ -289,6 +289,37 @@ async fn watch_sees_every_change_through_any_member() {
 
 simulated!(watch_sees_every_change_through_any_member);
 
+#[tokio::test]
+async fn watch_sees_a_change_while_exec_is_on_its_way() {
+    let cluster = Cluster::start(&["--fsync", "never"]).await;
+    let members = [cluster.leader().await, cluster.follower().await];
+    let [mut other, mut watcher] = members.map(|it| Client::connect(cluster.address(it)));
+    let changes = [
+        "SET new 1; DEL new",
+        "EXPIRE old 100; PERSIST old",
+        "SET unwatched 1",
+    ];
+    assert_eq!(other.run("SET old 1"), "OK");
+
+    for change in changes.iter().cycle().take(150) {
+        let before = watcher.run("INCR round; WATCH old new; MULTI; GET round");
+        let (round, _) = before.split_once(';').expect("replies");
+
+        // The two transactions race. If the watcher's comes second, it sees the next round.
+        let replies = thread::scope(|scope| {
+            scope.spawn(|| other.run(&format!("MULTI; {change}; INCR round; EXEC")));
+            watcher.run("EXEC")
+        });
+        match *change == "SET unwatched 1" {
+            true => assert_ne!(replies, "nil"),
+            false => assert!(
+                replies == "nil" || replies == format!("[{round}]"),
+                "{change}"
+            ),
+        }
+    }
+}
+
 async fn reset_logs_out() {
     let cluster = closed::start(1, &[]).await;
     let client = client_of(cluster.address(0));

@@ -234,6 +234,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (Rename { namespace: shop(), from: text.clone(), to: other, condition: None }.into(), true),
         (Txn { then, ..Txn::default() }.into(), true),
         (Command::Actions(common::protocol::Actions { lengths: vec![1; steps.len()], run: Run { steps: steps.clone(), ..Run::default() } }), true),
+        (Command::WatchedRun(common::protocol::WatchedRun { run: Run { steps: steps.clone(), all_or_none: true, ..Run::default() }, since: 0 }), true),
         (Command::Run(Run { steps, all_or_none: true, ..Run::default() }), true),
         (CreateNamespace { name: name(), ..CreateNamespace::default() }.into(), true),
         (SetNamespace { name: name(), max_keys, ..SetNamespace::default() }.into(), false),

@@ -364,6 +364,8 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("POST", "/v1/txn", txn)), Some("MSETNX K 1")),
         row("run", Write, |n, k| write(Run { steps: vec![Step::Put(Put::new(n, k, "1"))], ..Run::default() }),
             None, Some("MSET K 1 K 2")),
+        row("watched run", Write, |n, k| write(protocol::WatchedRun { run: Run { steps: vec![Step::Put(Put::new(n, k, "1"))], ..Run::default() }, since: 0 }),
+            None, None),
         row("actions", Write, |n, k| write(protocol::Command::Actions(protocol::Actions {
                 run: protocol::Run { steps: vec![protocol::Step::Put(Put::new(n, k, "1")); 2], ..protocol::Run::default() }, lengths: vec![1; 2] })),
             None, None),

@@ -1,4 +1,4 @@
-//! Prepares a batch of writes that has scripts, or transactions for a full cluster. See [`Rehearsal`].
+//! Prepares a batch of writes that has scripts, watched keys, or transactions for a full cluster. See [`Rehearsal`].
 //!
 //! Scripts block other writes, so a batch has a time budget. Scripts stop themselves at their limits. One that
 //! is stuck in a library function is abandoned with its thread.

@@ -23,7 +23,7 @@ mod sandbox;
 mod tests;
 mod values;
 
-use std::{num::NonZeroUsize, sync::Arc};
+use std::{collections::BTreeSet, num::NonZeroUsize, ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
 use common::{
@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use raftnoded_base::limits::Scale;
 use raftnoded_state::{
     hub::Hub,
-    state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
+    state_machine::{Interpreter, NetEffect, Scope, ScriptId, Stage, script_id},
 };
 
 use super::{
@@ -146,6 +146,11 @@ impl Interpreter for Request {
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
         self.supervisor.admit(effect)
+    }
+
+    fn has_changes(&self, revisions: RangeInclusive<u64>, scopes: &BTreeSet<Scope>) -> bool {
+        let hub = self.supervisor.hub();
+        hub.is_none_or(|hub| hub.recent().may_include(revisions, scopes))
     }
 
     fn scale(&self) -> Scale {

@@ -21,14 +21,7 @@ pub(super) async fn run_all_or_none(
     let _reserved = context
         .reserve(max_result_bytes(context, &run.steps))
         .await?;
-    submit(context, run).await
-}
 
-/// Like [`run_all_or_none`], but reserves no memory for the results.
-pub(super) async fn submit(
-    context: &mut Context<'_>,
-    run: Run,
-) -> Outcome<Option<Vec<StepResult>>> {
     let count = run.steps.len();
     let sent = send_run(context, run).await?;
     results_of(context, count, sent)

@@ -18,7 +18,7 @@ use common::{
 use raftnoded_base::limits::{MAX_REPLY, max_local_reply};
 use raftnoded_state::state_machine::KnownElements;
 
-use super::{context::Context, direct, limits::TIMEOUT, outcome::Outcome, watch, watched::Watched};
+use super::{context::Context, limits::TIMEOUT, outcome::Outcome, watch, watched::Watched};
 use crate::{
     redis::{commands::results_size, reply::Reply},
     service::Call,
@@ -151,19 +151,16 @@ pub(super) async fn run_with_large_reads(
     if results_size(values) > MAX_REPLY as usize {
         return Err(Reply::too_large().into());
     }
-    if watch::has_changed(context, &mut watched).await? {
-        return Ok(None);
-    }
 
     let rest = Run {
         compare: run.compare.iter().cloned().chain(revisions).collect(),
         steps: others,
         all_or_none: true,
     };
-    let Some(taken) = direct::submit(context, rest).await? else {
+    let Some(taken) = watch::submit(context, rest, &mut watched).await? else {
         // Another client has changed a key that was read or watched.
         let places = (0..reads).filter(|at| is_lookup[*at]);
-        return run_with_rereads(context, run, places.zip(found).collect()).await;
+        return run_with_rereads(context, run, places.zip(found).collect(), watched).await;
     };
 
     // Put the results back in the order of the steps.
@@ -182,6 +179,7 @@ async fn run_with_rereads(
     context: &mut Context<'_>,
     mut run: Run,
     earlier: Vec<(usize, StepResult)>,
+    mut watched: Watched,
 ) -> Outcome<Option<Vec<StepResult>>> {
     let mut known = Vec::new();
     for (at, result) in &earlier {
@@ -195,7 +193,7 @@ async fn run_with_rereads(
     }
 
     context.hold_results(earlier.iter().map(|(_, result)| result));
-    let Some(mut results) = direct::submit(context, run).await? else {
+    let Some(mut results) = watch::submit(context, run, &mut watched).await? else {
         return Ok(None);
     };
 

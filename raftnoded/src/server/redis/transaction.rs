@@ -17,7 +17,6 @@ use super::{
     direct,
     large_read::{may_read_large, run_with_large_reads},
     outcome::{Failed, Outcome},
-    pipeline::store_if,
     session::Transaction,
     steps::{self, Pending},
     watch,
@@ -187,10 +186,11 @@ async fn commit(
         return Ok(Some(Vec::new()));
     }
 
-    // An MSET among plain puts becomes a `Txn`. Everything else is a `Run`.
+    // An MSET among plain puts becomes a `Txn`, unless keys are watched. Everything else is a `Run`.
     let bytes = steps.size(all.clone());
     let is_txn = has_mset
-        && bytes + watched.bytes() <= MAX_DELETE_BYTES
+        && watched.is_empty()
+        && bytes <= MAX_DELETE_BYTES
         && steps[all.clone()].iter().all(only_stores);
 
     // Check the rights here: a forbidden command must not fail those of other connections, or learn about a quota.
@@ -199,8 +199,8 @@ async fn commit(
         service.check_steps(context.sender(), &steps[all]).await?;
     }
 
-    // Without comparisons, a `Txn` can share its request with other connections.
-    if is_txn && watched.is_empty() {
+    // A `Txn` can share its request with other connections.
+    if is_txn {
         let pipeline = context
             .backend()
             .pipeline_for(&context.session.settings.namespace);
@@ -208,22 +208,11 @@ async fn commit(
         return Ok(Some(context.attend(stored).await??));
     }
 
-    // Ask the guards last, after the wait for memory, so that they miss as little as possible.
     let compare = watched.comparisons();
     let steps = steps.into_vec();
     let reserved = context
         .reserve(direct::max_result_bytes(context, &steps))
         .await?;
-    if watch::has_changed(context, &mut watched).await? {
-        return Ok(None);
-    }
-
-    if is_txn {
-        let backend = context.backend().clone();
-        return Ok(context
-            .attend(store_if(&backend.client, compare, &steps))
-            .await??);
-    }
 
     // Keep a copy of the run only if a rejection can lead to a second attempt.
     let run = Run {
@@ -234,7 +223,7 @@ async fn commit(
     let count = run.steps.len();
     let may_requeue = context.jobs.may_return_job(&run.steps);
     let mut again = (may_requeue || may_read_large(&run)).then(|| run.clone());
-    let sent = direct::send_run(context, run).await?;
+    let sent = watch::send_run(context, run, &mut watched).await?;
 
     if let Err(Error::Rejected(Rejection::ReplyTooLarge { .. })) = sent
         && let Some(run) = again.take_if(|run| may_read_large(run))
@@ -254,7 +243,7 @@ async fn commit(
             if full.is_full() && context.jobs.redeem(service, &run.steps, bytes) =>
         {
             run.steps.push(Step::Requeue(Requeue));
-            direct::submit(context, run).await
+            watch::submit(context, run, &mut watched).await
         }
         (result, _) => result,
     }

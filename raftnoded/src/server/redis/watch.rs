@@ -1,23 +1,23 @@
 //! WATCH: makes the next transaction depend on keys.
 //!
-//! Two checks protect a watched key. The log entry compares its revision. Just before the entry is sent, a
-//! [`Guard`](raftnoded_state::hub::Guard) tells about the changes that leave the same revision: a new expiry, and a key
-//! that was created and deleted again.
+//! Three checks protect a watched key:
 //!
-//! # Caveats
-//!
-//! A change of that kind is missed if it is committed while the entry is on its way to the log.
+//! 1. A [`Guard`](raftnoded_state::hub::Guard) notices each change from WATCH until the transaction is sent.
+//! 2. The leader looks for the changes since then, up to the log entry of the transaction. See [`WatchedRun`].
+//! 3. The log entry compares the revision of the key. That shows a key which has expired, but is not removed yet.
 
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Step, StepResult},
+    protocol::{Run, RunReply, Since, Step, StepResult, WatchedRun},
     types::{Get, Revision},
 };
 use raftnoded_base::limits::MAX_WATCHED;
+use raftnoded_state::hub::Hub;
 
 use super::{
     context::Context,
+    direct,
     limits::CHECK_EVERY,
     outcome::Outcome,
     watched::{Watched, comparison_size},
@@ -97,24 +97,56 @@ async fn revisions_of(
     Ok(revisions)
 }
 
-/// Returns whether a guard has noticed an acknowledged change.
-pub(super) async fn has_changed(context: &mut Context<'_>, watched: &mut Watched) -> Outcome<bool> {
+/// Sends a run that has the [comparisons](Watched::comparisons) of the watched keys, and waits for its reply. That has
+/// no results if one of the keys has changed.
+pub(super) async fn send_run(
+    context: &mut Context<'_>,
+    run: Run,
+    watched: &mut Watched,
+) -> Outcome<Result<RunReply, Error>> {
     if watched.is_empty() {
-        return Ok(false);
+        return Ok(direct::send_run(context, run).await?);
     }
 
-    context.attend(catch_up(context.service())).await??;
-    Ok(watched.has_changed())
+    // Take the revision before asking the guards, so that no change falls between the two checks.
+    let service = context.service();
+    let since = context.attend(catch_up(service)).await??;
+    if watched.has_changed() {
+        return Ok(Ok(RunReply {
+            results: None,
+            revision: since,
+        }));
+    }
+
+    // Until an upgrade from 0.6 is finished, the leader may lack the second check.
+    if !service.has_level(Since::RELEASE_7.level) {
+        return Ok(direct::send_run(context, run).await?);
+    }
+    let backend = context.backend().clone();
+    let sent = backend.client.write(WatchedRun { run, since });
+    Ok(context.attend(sent).await?)
 }
 
-/// Waits until the guards on this member know all acknowledged changes. Like a write, it outlasts an outage.
-async fn catch_up(service: &Service) -> Result<(), Error> {
+/// Like [`send_run`], but returns the results, or `None` if a comparison does not hold.
+pub(super) async fn submit(
+    context: &mut Context<'_>,
+    run: Run,
+    watched: &mut Watched,
+) -> Outcome<Option<Vec<StepResult>>> {
+    let count = run.steps.len();
+    let sent = send_run(context, run, watched).await?;
+    direct::results_of(context, count, sent)
+}
+
+/// Waits until the guards on this member know all acknowledged changes, and returns the last revision that they know.
+/// Like a write, it outlasts an outage.
+async fn catch_up(service: &Service) -> Result<Revision, Error> {
     loop {
         match service.current_hub().await {
             Err(error) if error.is_retryable() && error != Error::ShuttingDown => {
                 tokio::time::sleep(CHECK_EVERY).await;
             }
-            result => return result.map(drop),
+            result => return result.map(Hub::published),
         }
     }
 }

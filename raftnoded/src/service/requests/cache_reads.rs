@@ -201,14 +201,9 @@ impl CacheReads {
     /// Notes the keys that a command of this leader has read.
     pub(crate) fn note_command(&self, command: &Command, outcome: &Outcome) {
         match (command, outcome) {
-            (
-                Command::Run(run) | Command::Actions(common::protocol::Actions { run, .. }),
-                Outcome::Ran(ran),
-            ) => {
-                self.note(of_steps(
-                    &run.steps,
-                    ran.results.as_deref().unwrap_or_default(),
-                ));
+            (_, Outcome::Ran(ran)) => {
+                let steps = command.as_run().map_or(&[][..], |run| &run.steps);
+                self.note(of_steps(steps, ran.results.as_deref().unwrap_or_default()));
             }
             (Command::Txn(txn), Outcome::Txn(ran)) => {
                 let operations = if ran.succeeded {

@@ -153,7 +153,7 @@ impl Writes {
             // Reserve room until the end of this attempt. If only the effect of the write can show whether it fits,
             // an interpreter rehearses it.
             let (_room, interpreter) =
-                match admission::decide(replica, command, tag, cost, has_scripts) {
+                match admission::decide(replica, command, tag, cost, prerequisite) {
                     Admission::Admit(room) => (room, None),
                     Admission::Rehearse(room, net) => {
                         (room, Some(self.rehearsals.interpreter(&permit, net)))
@@ -161,8 +161,8 @@ impl Writes {
                     Admission::Wait(error) | Admission::Refuse(error) => return Err(error),
                 };
             debug_assert!(
-                !has_scripts || interpreter.is_some(),
-                "a script enters the log only through a rehearsal"
+                !prerequisite.is_some_and(Prerequisite::is_rehearsal) || interpreter.is_some(),
+                "a script or a watched run enters the log only through a rehearsal"
             );
 
             // A few commands must first wait for, or look at, the stored data.

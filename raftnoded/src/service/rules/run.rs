@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Actions, Bookmark, Requeue, Run, Step},
+    protocol::{Actions, Bookmark, Requeue, Run, Step, WatchedRun},
     types::{Grant, MAX_KEY_BYTES},
 };
 use raftnoded_base::limits::Scale;
@@ -68,6 +68,20 @@ impl CommandPayload for Actions {
         prerequisite: |actions| (Run::RULES.prerequisite)(&actions.run),
         audit: |actions| (Run::RULES.audit)(&actions.run),
         activity: |actions| (Run::RULES.activity)(&actions.run),
+    };
+}
+
+impl CommandPayload for WatchedRun {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |watched, bounds| (Run::RULES.limits)(&watched.run, bounds),
+        rights: |watched, user| (Run::RULES.rights)(&watched.run, user),
+        cost: |watched, uses| (Run::RULES.cost)(&watched.run, uses),
+        shape: |watched| (Run::RULES.shape)(&watched.run),
+        prerequisite: |watched| {
+            (Run::RULES.prerequisite)(&watched.run).or(Some(Prerequisite::WatchedKeys))
+        },
+        audit: |watched| (Run::RULES.audit)(&watched.run),
+        activity: |watched| (Run::RULES.activity)(&watched.run),
     };
 }
 

@@ -22,8 +22,17 @@ pub(crate) enum Prerequisite<'a> {
     Revocation(RevokedLease<'a>),
     /// Its scripts must run in a rehearsal.
     Scripts,
+    /// A rehearsal must check its watched keys.
+    WatchedKeys,
     /// Expired keys must be removed. A purge would miss their values, and a history would get them later.
     Expiry,
+}
+
+impl Prerequisite<'_> {
+    /// Returns whether the write enters the log only through a rehearsal.
+    pub(crate) fn is_rehearsal(self) -> bool {
+        matches!(self, Self::Scripts | Self::WatchedKeys)
+    }
 }
 
 /// A lease that a command revokes.

@@ -1,5 +1,5 @@
 //! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages,
-//! [`ledger`] the credit of recent pops, and [`bookmarks`] the positions of scans.
+//! [`ledger`] the credit of recent pops, [`recent`] the changes that abort transactions, and [`bookmarks`] the positions of scans.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses
@@ -43,6 +43,7 @@ mod guard;
 mod history;
 mod large_changes;
 mod ledger;
+mod recent;
 #[cfg(test)]
 mod tests;
 mod waiters;
@@ -60,6 +61,7 @@ pub use erased::Erasures;
 pub use guard::Guard;
 use history::{History, Progress, Search};
 pub use ledger::{Credit, Ledger};
+pub use recent::RecentChanges;
 pub use waiters::Woken;
 use waiters::{Ticket, Waiters};
 
@@ -121,6 +123,7 @@ pub struct Hub {
     ledger: Ledger,
     erasures: Erasures,
     bookmarks: Bookmarks,
+    recent: RecentChanges,
 }
 
 struct State {
@@ -148,6 +151,7 @@ impl Hub {
             ledger: Ledger::default(),
             erasures: Erasures::default(),
             bookmarks: Bookmarks::default(),
+            recent: RecentChanges::new(applied),
         }
     }
 
@@ -178,6 +182,11 @@ impl Hub {
     /// Returns the positions of recent scans.
     pub fn bookmarks(&self) -> &Bookmarks {
         &self.bookmarks
+    }
+
+    /// Returns the scopes of the latest changes.
+    pub fn recent(&self) -> &RecentChanges {
+        &self.recent
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -239,6 +248,8 @@ impl Hub {
 
     /// Continues after the index `applied`, when the events up to it are unknown or too many.
     pub fn skip_to(&self, applied: u64) {
+        self.recent.skip_to(applied);
+
         let mut state = self.state();
         let first_skipped = state.published + 1;
         state.published = applied;

@@ -121,7 +121,7 @@ pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, describe_cache};
 pub use derived::class::Class;
 pub use derived::erasure::{Erasure, due_sweep};
-pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
+pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge, Scope};
 pub use derived::history::{
     cut_histories, describe_histories, large::is_recorded_delete, limits::due_trims,
     retention::Shortage,

@@ -316,6 +316,9 @@ impl Machine {
             for purge in &applied.purges {
                 self.hub.purge(purge);
             }
+            if let Some(last) = done.last {
+                self.hub.recent().add(last.index(), &applied);
+            }
             self.hub.erasures().add(applied.erased);
             self.hub.erasures().add_moves(applied.moves);
             self.hub.ledger().add(applied.popped);

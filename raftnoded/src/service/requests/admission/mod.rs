@@ -22,7 +22,7 @@ use raftnoded_state::state_machine::{self, Class, NetEffect};
 
 use crate::service::{
     context::replica::Replica,
-    rules::{self, Cost, Shape},
+    rules::{self, Cost, Prerequisite, Shape},
 };
 
 /// The bytes that a rehearsal may always add to its scratch state, even if the process has no free memory.
@@ -57,7 +57,7 @@ pub(crate) fn decide<'a>(
     command: &Command,
     tag: Option<Tag>,
     cost: Cost,
-    has_scripts: bool,
+    prerequisite: Option<Prerequisite<'_>>,
 ) -> Admission<'a> {
     // Reserve the estimated cost. If that does not fit, the write may get a second chance.
     let space = replica.consensus.free_space();
@@ -71,14 +71,16 @@ pub(crate) fn decide<'a>(
 
     // A write that may add data retries while memory is being freed, even if it has room.
     let has_room = matches!(admission, Admission::Admit(_));
-    if (cost.growth.is_some() || has_scripts)
+    if (cost.growth.is_some() || prerequisite == Some(Prerequisite::Scripts))
         && let Err(error) = check_relief(replica, has_room)
     {
         return error.into();
     }
 
-    // The cost of a script is unknown until it runs, so it is always rehearsed.
-    if has_scripts && let Admission::Admit(room) = admission {
+    // Some writes are rehearsed even if they have room. For example, the cost of a script is unknown until it runs.
+    if prerequisite.is_some_and(Prerequisite::is_rehearsal)
+        && let Admission::Admit(room) = admission
+    {
         return Admission::Rehearse(room, NetAdmission::of_scripts());
     }
     admission
@@ -87,7 +89,7 @@ pub(crate) fn decide<'a>(
 /// Returns the error that a write would get now. It keeps no reservation.
 pub(crate) fn check(replica: &Replica, command: &Command) -> Result<(), Error> {
     let (cost, _) = rules::cost_of(command);
-    match decide(replica, command, None, cost, false) {
+    match decide(replica, command, None, cost, None) {
         Admission::Admit(_) | Admission::Rehearse(..) => Ok(()),
         Admission::Wait(error) | Admission::Refuse(error) => Err(error),
     }

@@ -271,6 +271,11 @@ impl<'a> Applier<'a> {
         self.sessions.flush(&mut self.store.batch);
     }
 
+    /// Returns the events of the entries so far.
+    pub(super) fn so_far(&self) -> &Applied {
+        self.store.events.so_far()
+    }
+
     /// Returns a store on top of this batch that is ready for the command of an entry.
     pub(super) fn scratch(
         &self,

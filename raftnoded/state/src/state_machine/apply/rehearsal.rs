@@ -6,6 +6,9 @@
 //! The leader thereby knows the [net effect](crate::state_machine::store::net) before it logs anything. A full cluster
 //! admits a script by that, and rehearses a transaction that both adds and removes data for the same reason.
 //!
+//! A [`WatchedRun`] is rehearsed, too. The state does not show each change of a key, but the leader knows the latest ones,
+//! and those of the earlier entries in its batch.
+//!
 //! # Invariants
 //!
 //! - A rehearsed entry names its index. At that index, it follows the same entries as in the rehearsal, because a
@@ -15,11 +18,15 @@
 //! - A refusal that depends on the data goes through the log, because this member may no longer lead.
 //! - The scratch state is made by applying the final entries, exactly as the members will.
 
+use std::{collections::BTreeSet, mem, ops::RangeInclusive};
+
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Command, Effects, Run, Script, Step, StepResult, TextChange, TypedPage},
-    types::{Count, Delete, List},
+    protocol::{
+        Command, Effects, Run, Script, Step, StepResult, TextChange, TypedPage, WatchedRun,
+    },
+    types::{Count, Delete, List, Operator, Target},
 };
 use raftnoded_base::engine::{EngineError, Reader, Slice};
 use raftnoded_base::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
@@ -29,6 +36,7 @@ use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::commands::script::{self, ScriptId};
 use crate::state_machine::commands::{self, eviction, run, txn};
 use crate::state_machine::context::{lookup, meter::Meter};
+use crate::state_machine::derived::events::Scope;
 use crate::state_machine::layout::globals::applied;
 use crate::state_machine::layout::proposal::{self, Action, Proposal, Upkeep};
 use crate::state_machine::layout::{keys::Key, namespace};
@@ -40,6 +48,9 @@ use crate::state_machine::store::net::{self, NetEffect};
 /// A run that may end early does so after this many bytes of effects and replies.
 const RUN_BYTES: u64 = 1 << 20;
 
+/// The size of the events that one entry of the batch may keep. Beyond it, all keys count as changed.
+const EVENT_BYTES: usize = 8 << 20;
+
 /// Runs the scripts of one request, and decides whether the cluster has room for it.
 pub trait Interpreter: Send {
     /// Runs a script, and returns its reply. It fails if the script has exceeded a limit.
@@ -50,6 +61,9 @@ pub trait Interpreter: Send {
 
     /// Forgets the steps that were not admitted. Returns the reply that tells the client why.
     fn refuse(&mut self, error: &Error) -> Bytes;
+
+    /// Returns whether the applied entries with these revisions may have a change with one of these scopes.
+    fn has_changes(&self, revisions: RangeInclusive<u64>, scopes: &BTreeSet<Scope>) -> bool;
 
     /// Returns the largest scale that its request can have.
     fn scale(&self) -> Scale {
@@ -122,7 +136,7 @@ impl Stage<'_, '_> {
                 && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))
                 && !matches!(result, StepResult::Deleted(it) if it.deleted == 0)
             {
-                self.steps = proposal::extend(std::mem::take(&mut self.steps), step);
+                self.steps = proposal::extend(mem::take(&mut self.steps), step);
             }
         }
         if self.steps.len() > self.limits().effects {
@@ -207,6 +221,8 @@ impl Stage<'_, '_> {
 /// The next batch of the leader.
 pub struct Rehearsal<'a> {
     applier: Applier<'a>,
+    /// The index of the last entry before the batch.
+    applied: u64,
     /// The index of the next entry.
     index: u64,
 }
@@ -215,12 +231,16 @@ impl<'a> Rehearsal<'a> {
     /// Starts after the last entry that a state has applied.
     pub fn new(state: &'a dyn Reader) -> Result<Self, EngineError> {
         let mut applier = Applier::new(state)?;
-        applier.limit_events(0);
+        applier.limit_events(EVENT_BYTES);
         applier.close_run()?;
         applier.flush_sessions();
 
         let index = applied(state)?.map_or(0, |last| last.index + 1);
-        Ok(Self { applier, index })
+        Ok(Self {
+            applier,
+            applied: index.saturating_sub(1),
+            index,
+        })
     }
 
     /// Applies the next entry and its continuations, so that later scripts see its effects.
@@ -253,6 +273,10 @@ impl<'a> Rehearsal<'a> {
         if let Action::Write { command, tag, .. } = &mut proposal.action {
             // A retry gets the first reply. Do not run it again, because that would hold up the cluster.
             let is_retry = tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))?;
+            if let Command::WatchedRun(watched) = command {
+                *command = Command::Run(self.settle(mem::take(watched), interpreter));
+            }
+
             if command.as_run().is_some_and(Run::has_scripts) {
                 let steps = match is_retry {
                     true => Vec::new(),
@@ -284,6 +308,26 @@ impl<'a> Rehearsal<'a> {
             set_steps(command, Vec::new());
         }
         Ok(Ok(proposal::encode_rehearsed(&proposal, self.index)))
+    }
+
+    /// Returns the run for the log. If one of its compared keys has changed, it gets a comparison that never holds.
+    fn settle(
+        &self,
+        WatchedRun { mut run, since }: WatchedRun,
+        interpreter: &dyn Interpreter,
+    ) -> Run {
+        let compared = run.compare.iter();
+        let scopes = compared.flat_map(|watched| Scope::around(&watched.namespace, &watched.key));
+        let scopes = BTreeSet::from_iter(scopes);
+
+        let mut in_batch = self.applier.so_far().changes();
+        let has_changed = interpreter.has_changes(since.saturating_add(1)..=self.applied, &scopes)
+            || in_batch.any(|(_, scope)| scopes.contains(&scope));
+
+        if has_changed && let Some(first) = run.compare.first_mut() {
+            first.target = Target::Revision(Operator::Less, 0);
+        }
+        run
     }
 }
 
@@ -450,7 +494,7 @@ fn perform(
     // only its memory limits their size.
     let mut own = Meter::local(store.policy);
     own.track_changes();
-    let spent = std::mem::replace(&mut store.cost, own);
+    let spent = mem::replace(&mut store.cost, own);
     let mut stage = Stage {
         store,
         steps: Vec::new(),

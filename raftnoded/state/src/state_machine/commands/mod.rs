@@ -56,7 +56,10 @@ pub(super) mod txn;
 pub(super) mod undo;
 mod value_types;
 
-use common::protocol::{Command, Outcome};
+use common::{
+    Error,
+    protocol::{Command, Outcome},
+};
 use raftnoded_base::engine::EngineError;
 
 use crate::state_machine::derived::erasure;
@@ -77,6 +80,11 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::Txn(txn) => Outcome::Txn(txn::run(store, txn)?),
         Command::Run(run) => Outcome::Ran(run::run(store, run)?),
         Command::Actions(actions) => Outcome::Ran(run::first_action(store, actions)?),
+        // The leader replaces it, because only the leader can check it.
+        Command::WatchedRun(_) => {
+            let message = "a watched run must be rehearsed".to_owned();
+            return Err(Error::Invalid { message }.into());
+        }
         Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(store, create)?),
         Command::SetNamespace(set) => Outcome::Namespace(namespace::set(store, set)?),
         Command::DeleteNamespace(delete) => Outcome::Deleted(namespace::delete(store, delete)?),

@@ -24,7 +24,10 @@
 //! - The entries of a deleted namespace have no events. [`EventKind::NamespaceDeleted`] covers them.
 //! - The events of a log entry are complete, or there are none and watchers learn that they missed them.
 
-use std::sync::Arc;
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use common::{
@@ -241,6 +244,43 @@ pub struct Applied {
     pub popped: Vec<Popped>,
     /// The revision of the last change of rights, if it may have changed.
     pub access: Option<u64>,
+}
+
+impl Applied {
+    /// Returns the revision and the scope of each change, including a new expiry. They are in no particular order.
+    pub fn changes(&self) -> impl Iterator<Item = (u64, Scope)> {
+        let of_events = self.events.iter().chain(&self.touched).map(|event| {
+            let key = (event.kind != EventKind::NamespaceDeleted).then(|| event.key());
+            (event.revision, Scope::new(&event.namespace, key))
+        });
+
+        // A large change locks its keys, so its start stands for all its events.
+        let large = self.large_changes.started.iter();
+        let large = large.map(|(revision, namespace, _)| (*revision, Scope::new(namespace, None)));
+
+        let skipped = self.skipped.map(|revision| (revision, Scope::ALL));
+        of_events.chain(large).chain(skipped)
+    }
+}
+
+/// The keys that a change may concern: one key, a namespace, or all. It is a hash, which is never stored or sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Scope(u64);
+
+impl Scope {
+    const ALL: Self = Self(0);
+
+    fn new(namespace: &str, key: Option<&[u8]>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (namespace, key).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+
+    /// Returns the scopes that include a key.
+    pub(crate) fn around(namespace: &str, key: &[u8]) -> [Self; 3] {
+        let whole = Self::new(namespace, None);
+        [Self::new(namespace, Some(key)), whole, Self::ALL]
+    }
 }
 
 /// Past values that watchers must no longer get.
@@ -488,6 +528,11 @@ impl Events {
             self.applied.events.clear();
             self.applied.skipped = Some(index);
         }
+    }
+
+    /// Returns what the log entries so far have reported.
+    pub fn so_far(&self) -> &Applied {
+        &self.applied
     }
 
     pub fn finish(self) -> Applied {

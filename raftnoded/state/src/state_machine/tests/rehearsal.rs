@@ -1,8 +1,10 @@
 //! Scripts run on the leader, and the log has only their effects.
 
+use std::{collections::BTreeSet, ops::RangeInclusive};
+
 use common::{
     Error,
-    protocol::{End, Script},
+    protocol::{End, Payload, Script, WatchedRun},
 };
 
 use super::{
@@ -15,6 +17,7 @@ use super::{
 struct Counter {
     runs: u32,
     exceeds_limit: bool,
+    has_changes: bool,
 }
 
 impl Interpreter for Counter {
@@ -34,6 +37,10 @@ impl Interpreter for Counter {
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
         assert!(effect.growth > 0 && !effect.has_taken, "{effect:?}");
         Ok(())
+    }
+
+    fn has_changes(&self, _: RangeInclusive<u64>, _: &BTreeSet<Scope>) -> bool {
+        self.has_changes
     }
 
     fn refuse(&mut self, _: &Error) -> Bytes {
@@ -140,12 +147,71 @@ fn a_script_over_a_limit_has_a_reply_and_no_effects() {
         &store,
         1,
         &mut Counter {
-            runs: 0,
             exceeds_limit: true,
+            ..Counter::default()
         },
     );
     let results = Some(vec![StepResult::Scripted("refused".into())]);
     let (reply, revision) = (apply(&mut store, &entry), store.index);
     assert_eq!(reply, Ok(Outcome::Ran(RunReply { revision, results })));
     assert_eq!(elements(&store, "list"), []);
+}
+
+#[test]
+fn a_watched_run_fails_after_a_change_that_no_comparison_shows() {
+    let write = |key: &'static str| Command::from(Put::new("default", key, "v"));
+    let delete = |key: &'static str| Command::from(Delete::new("default", vec![key.into()]));
+    let touch = |key: &'static str| {
+        Command::from(Touch {
+            namespace: "default".into(),
+            key: key.into(),
+            lifetime: Lifetime::Ttl(ms(1000)),
+            ..Touch::default()
+        })
+    };
+    let policy = Request::new(0, reclaim(0)).policy();
+    let entry_of = |command: &Command| encode(command, None, policy, Author::default());
+
+    // `batch` precedes the run in its batch. `has_changes` stands for the entries that are applied.
+    for (batch, has_changes, runs) in [
+        (
+            vec![write("other"), touch("other"), delete("new")],
+            false,
+            true,
+        ),
+        (vec![write("new"), delete("new")], false, false),
+        (vec![touch("old")], false, false),
+        (vec![], true, false),
+    ] {
+        let mut store = start();
+        store.apply(&[raise(SUPPORTED_LEVEL), work(write("old"))]);
+        let since = store.index;
+        let compare = [("old", since), ("new", 0)].map(|(key, revision)| Comparison {
+            namespace: "default".into(),
+            key: key.into(),
+            target: Target::Revision(Operator::Equal, revision),
+        });
+        let run = Run {
+            compare: compare.into(),
+            steps: vec![script()],
+            all_or_none: true,
+        };
+
+        let state = store.engine().snapshot();
+        let mut rehearsal = Rehearsal::new(&*state).unwrap();
+        for entry in batch.iter().map(entry_of) {
+            rehearsal.pass(&entry).unwrap();
+            apply(&mut store, &entry).unwrap();
+        }
+        let mut counter = Counter {
+            has_changes,
+            ..Counter::default()
+        };
+        let draft = entry_of(&WatchedRun { run, since }.into());
+        let entry = rehearsal.rehearse(&draft, &mut counter, |_| true);
+
+        let reply =
+            <Run as Payload<Command>>::reply(apply(&mut store, &entry.unwrap().unwrap()).unwrap());
+        assert_eq!(reply.unwrap().results.is_some(), runs, "{batch:?}");
+    }
 }
