@@ -241,7 +241,14 @@ async fn mget_never_shows_a_part_of_mset() {
         });
         // Two missing keys would be equal, too.
         while !writing.is_finished() && reader.run("GET a") == "nil" {}
-        let between = [" missing".repeat(2000), " large large".to_owned()];
+        // The last two exceed a request, and the reply to a transaction.
+        let between = [
+            (" missing", 2000),
+            (" large", 2),
+            (" missing", 20_000),
+            (" large", 15),
+        ];
+        let between = between.map(|(key, count)| key.repeat(count));
         let replies = between.iter().cycle().take(20);
         let replies: Vec<_> = replies
             .map(|keys| reader.run(&format!("MGET a{keys} b")))
@@ -252,6 +259,34 @@ async fn mget_never_shows_a_part_of_mset() {
             assert_eq!(values.next(), values.next_back());
         }
     });
+}
+
+#[tokio::test]
+async fn keys_shows_a_renamed_key_once() {
+    let cluster = Cluster::single(&["--fsync", "never"]).await;
+    let address = cluster.address(0);
+    let mut reader = Client::connect(address);
+
+    // Several pages of long names lie between the two names.
+    let fill = |number| command(&format!("SET m{number:04000} 1"));
+    reader.pipeline(&Vec::from_iter((0..600).map(fill)));
+    assert_eq!(reader.run("SET a 1"), "OK");
+
+    let is_done = AtomicBool::new(false);
+    let replies = thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut writer = Client::connect(address);
+            while !is_done.load(Ordering::Relaxed) {
+                assert_eq!(writer.run("RENAME a z"), "OK");
+                assert_eq!(writer.run("RENAME z a"), "OK");
+            }
+        });
+        let replies = Vec::from_iter((0..20).map(|_| reader.run("KEYS ?")));
+        is_done.store(true, Ordering::Relaxed);
+        replies
+    });
+    let is_one_name = |reply: &String| reply == "[a]" || reply == "[z]";
+    assert!(replies.iter().all(is_one_name), "{replies:?}");
 }
 
 async fn watch_sees_every_change_through_any_member() {

@@ -113,6 +113,12 @@ pub const fn max_local_reply(scale: Scale) -> u64 {
     MAX_CHANGED * scale.get()
 }
 
+/// Returns the maximum size of the values and elements that a member reads from one state for its own client.
+pub fn max_large_read(scale: Scale) -> u64 {
+    // The elements alone may exceed their limit by one value.
+    (MAX_COMMAND_BYTES as u64).max(max_local_reply(scale) + MIB as u64)
+}
+
 /// The maximum number of entries or elements in a page.
 pub const MAX_PAGE: usize = 10_000;
 

@@ -13,8 +13,8 @@
 //! | case | what happens |
 //! | --- | --- |
 //! | a command was cut before it changed anything | It runs again alone, so that all its steps see one state. |
-//! | a read is too large for one request | It runs in pages, which may see different states. |
-//! | a read returns more than [`MAX_COMMAND_BYTES`] | It gets an error, and the next commands still run. |
+//! | a read is too large for one request | It runs [on one state of this member](super::large_read). |
+//! | a read returns more than [`MAX_COMMAND_BYTES`](raftnoded_base::limits::MAX_COMMAND_BYTES) | It gets an error, and the next commands still run. |
 //! | the read of a collection is too large | It [runs again](super::large_read) with a higher limit. |
 //! | a full cluster rejects a request | The command runs alone, because reads and deletes must still work. |
 //! | a removal is too large | It runs [in parts](super::shrink). Its work has ended the request, so the order holds. |
@@ -37,7 +37,6 @@ use common::{
     protocol::{Run, StepResult},
     types::MAX_DELETE_BYTES,
 };
-use raftnoded_base::limits::MAX_COMMAND_BYTES;
 
 use super::{
     context::Context,
@@ -59,8 +58,8 @@ use crate::{
     },
 };
 
-/// The size of the steps up to which a command reads all its keys from one state.
-const MAX_ATOMIC_BYTES: usize = MAX_DELETE_BYTES;
+/// The size of the steps up to which a read is tried as an ordinary request.
+const MAX_READ_BYTES: usize = MAX_DELETE_BYTES;
 
 /// The usual size of a reply without its values.
 const REPLY_BYTES: usize = 16;
@@ -209,9 +208,9 @@ impl Fetcher {
         // used up that request.
         self.forget_cut(&command);
 
-        // Run all its steps on one state. Only a read may fall back to pages.
+        // Run all its steps on one state. Only a read may be larger than a request.
         let reads = only_read(&self.steps[command.clone()]);
-        if !reads || self.steps.size(command.clone()) <= MAX_ATOMIC_BYTES {
+        if !reads || self.steps.size(command.clone()) <= MAX_READ_BYTES {
             match self.fetch_whole(context, command.clone()).await? {
                 Some(refusal) if !reads => return Err(refusal.into()),
                 Some(_) => {}
@@ -219,22 +218,14 @@ impl Fetcher {
             }
         }
 
-        // Read in pages, until the results are complete or too large.
-        self.results.0.reserve_exact(command.len());
-        let mut bytes = 0;
-        while self.results.0.len() < command.len() {
-            if bytes > MAX_COMMAND_BYTES {
-                self.results.0.clear();
-                return Ok(false);
-            }
-
-            let from = command.start + self.results.0.len();
-            let page = from..self.end_of_page(from..command.end);
-            let before = self.results.0.len();
-            self.run_steps(context, page, bytes).await?;
-            bytes += results_size(self.results.0.range(before..));
+        // Boxed to keep the connection's future small.
+        let steps = self.steps[command].to_vec();
+        let results = Box::pin(large_read::read_large(context, steps)).await?;
+        let fits = large_read::exceeded_limit(&results).is_none();
+        if fits {
+            self.results.0 = results.into();
         }
-        Ok(true)
+        Ok(fits)
     }
 
     /// Runs a command on one state, if possible with the next commands. Returns the error of a command that
@@ -247,7 +238,7 @@ impl Fetcher {
         while self.results.0.len() < command.len() {
             let from = command.start + self.results.0.len();
             let next = from..self.end_of_commands(from);
-            self.run_steps(context, next, 0).await?;
+            self.run_steps(context, next).await?;
 
             // The request ended within the command. Repeat the command in a request that cannot end early.
             if self.forget_cut(&command) {
@@ -271,13 +262,8 @@ impl Fetcher {
         Ok(None)
     }
 
-    /// Runs steps, and adds the results of the first ones. `held` is the size of the earlier results.
-    async fn run_steps(
-        &mut self,
-        context: &mut Context<'_>,
-        range: Range<usize>,
-        held: usize,
-    ) -> Outcome<()> {
+    /// Runs steps, and adds the results of the first ones.
+    async fn run_steps(&mut self, context: &mut Context<'_>, range: Range<usize>) -> Outcome<()> {
         let count = range.len();
         let bytes = self.steps.size(range.clone());
         let backend = context.backend().clone();
@@ -318,7 +304,7 @@ impl Fetcher {
             self.window.adapt(count.min(MAX_STEPS), results.len());
         }
         context.link.usage.resume();
-        context.link.usage.hold(Use::Results, held + size);
+        context.link.usage.hold(Use::Results, size);
         context.link.expect(size + results.len() * REPLY_BYTES);
 
         // The first results bring their buffer, which saves a copy.
@@ -336,13 +322,6 @@ impl Fetcher {
             end - from <= self.window.steps() && self.steps.size(from..*end) <= MAX_BYTES
         });
         later.get(fitting.max(1) - 1).map_or(from, |end| *end)
-    }
-
-    /// Returns the end of the next request among the remaining steps of one command.
-    fn end_of_page(&self, rest: Range<usize>) -> usize {
-        let ends = (rest.start + 1..=rest.end).take(self.window.steps());
-        let fitting = ends.take_while(|end| self.steps.size(rest.start..*end) <= MAX_BYTES);
-        fitting.last().unwrap_or(rest.start + 1)
     }
 
     /// Forgets the results of a command that was cut before it changed anything. Returns whether it was.

@@ -1,5 +1,4 @@
-//! Repeats the reads of collections that were too large for the [`pipeline`](super::pipeline), or for the reply to a
-//! transaction.
+//! Repeats the reads that were too large for the [`pipeline`](super::pipeline), or for the reply to a transaction.
 //!
 //! Few reads are that large, so only the second attempt waits for its memory. It fills the pool of results on most
 //! members, so such reads take turns.
@@ -15,7 +14,7 @@ use common::{
     protocol::{Answer, Lookup, Run, Step, StepResult},
     types::{Comparison, Get, Operator, Target},
 };
-use raftnoded_base::limits::{MAX_REPLY, max_local_reply};
+use raftnoded_base::limits::{MAX_REPLY, max_large_read, max_local_reply};
 use raftnoded_state::state_machine::KnownElements;
 
 use super::{context::Context, limits::TIMEOUT, outcome::Outcome, watch, watched::Watched};
@@ -92,7 +91,7 @@ pub(super) async fn read_large(
     context: &mut Context<'_>,
     steps: Vec<Step>,
 ) -> Outcome<Vec<StepResult>> {
-    let most = max_local_reply(context.session.bounds.scale);
+    let most = max_large_read(context.session.bounds.scale);
     let _reserved = context.reserve(most as usize).await?;
     let (service, call) = (context.service(), Call::new(context.sender(), TIMEOUT));
     let results = context
@@ -106,11 +105,17 @@ pub(super) async fn read_large(
 /// Like [`read_large`], but fails if the results are too large.
 async fn read_all(context: &mut Context<'_>, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
     let results = read_large(context, steps).await?;
+    match exceeded_limit(&results) {
+        Some(limit) => Err(Reply::from(limit).into()),
+        None => Ok(results),
+    }
+}
+
+/// Returns the rejection that stands for all results of [`read_large`], if they were too large.
+pub(super) fn exceeded_limit(results: &[StepResult]) -> Option<&Rejection> {
     match results.first() {
-        Some(StepResult::Rejected(limit @ Rejection::ReplyTooLarge { .. })) => {
-            Err(Reply::from(limit).into())
-        }
-        _ => Ok(results),
+        Some(StepResult::Rejected(limit @ Rejection::ReplyTooLarge { .. })) => Some(limit),
+        _ => None,
     }
 }
 

@@ -7,8 +7,9 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use common::{
+    Error,
     protocol::{Step, TypedList, TypedPage},
-    types::{Entry, List},
+    types::{CloseView, Consistency, Entry, List, OpenView, Revision, ViewId},
 };
 use raftnoded_base::limits::MAX_COMMAND_BYTES;
 use raftnoded_state::state_machine::page_after;
@@ -57,20 +58,52 @@ pub(super) async fn scan(
     Ok(Reply::Array(vec![cursor, keys.into_reply()]))
 }
 
-/// Runs KEYS.
-pub(super) async fn keys(context: &mut Context<'_>, mut pattern: Pattern) -> Outcome<Reply> {
+/// Runs KEYS, on one state.
+pub(super) async fn keys(context: &mut Context<'_>, pattern: Pattern) -> Outcome<Reply> {
+    // The leader has few views, so open one only if writes come between the pages.
+    if let Some(keys) = list_all(context, pattern.clone(), None).await? {
+        return Ok(keys.into_reply());
+    }
+
+    let client = context.backend().client.clone();
+    let opening = client.read(OpenView, Consistency::Linearizable);
+    let view = context.attend(opening).await??.view;
+
+    // Boxed to keep the connection's future small.
+    let listed = Box::pin(list_all(context, pattern, Some(view))).await;
+    common::task::spawn(async move {
+        // Without this, the view closes when it is idle.
+        let _ = client
+            .read(CloseView { view }, Consistency::Linearizable)
+            .await;
+    });
+    Ok(listed?.ok_or(Error::ViewNotFound)?.into_reply())
+}
+
+/// Returns all keys that match, or `None` if their pages show different states.
+async fn list_all(
+    context: &mut Context<'_>,
+    mut pattern: Pattern,
+    view: Option<ViewId>,
+) -> Outcome<Option<Keys>> {
     let (mut keys, mut page) = (Keys::default(), None);
+    let mut first_revision = None;
     loop {
         let list = List {
             page,
+            view,
             ..listing(context, &pattern)
         };
         page = keys.add_page(context, list, &mut pattern, None).await?;
+
+        if *first_revision.get_or_insert(keys.revision) != keys.revision {
+            return Ok(None);
+        }
         if keys.bytes > MAX_COMMAND_BYTES {
             return Err(Reply::error("too many keys match; use SCAN").into());
         }
         if page.is_none() {
-            return Ok(keys.into_reply());
+            return Ok(Some(keys));
         }
     }
 }
@@ -174,6 +207,8 @@ struct Keys {
     count: usize,
     bytes: usize,
     parts: Vec<Bytes>,
+    /// The revision of the last page, unless the namespace was missing.
+    revision: Option<Revision>,
 }
 
 impl Keys {
@@ -190,6 +225,7 @@ impl Keys {
             Some(_) => read_long(context, TypedList(list)).await?,
             None => read_long(context, list).await?.map(TypedPage::from),
         };
+        self.revision = typed.as_ref().map(|typed| typed.page.revision);
         let Some(mut typed) = typed else {
             return Ok(None);
         };

@@ -380,7 +380,7 @@ impl Service {
 /// Requests that take another way than an [`RpcConnection`](crate::service::RpcConnection).
 impl Service {
     /// Runs steps that only read, on one state. They return up to
-    /// [`max_local_reply`](raftnoded_base::limits::max_local_reply), and the caller reserves that memory.
+    /// [`max_large_read`](raftnoded_base::limits::max_large_read), and the caller reserves that memory.
     pub(crate) async fn read_large_steps(
         &self,
         call: &Call,

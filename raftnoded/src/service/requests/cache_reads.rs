@@ -192,10 +192,15 @@ impl CacheReads {
                 );
             }
             (Query::Steps(steps), QueryReply::Steps(ran)) => {
-                self.note(of_steps(&steps.0, &ran.results))
+                self.note_steps(&steps.0, &ran.results)
             }
             _ => {}
         }
+    }
+
+    /// Notes the keys that some steps have read.
+    pub(crate) fn note_steps(&self, steps: &[Step], results: &[StepResult]) {
+        self.note(of_steps(steps, results));
     }
 
     /// Notes the keys that a command of this leader has read.
@@ -203,7 +208,7 @@ impl CacheReads {
         match (command, outcome) {
             (_, Outcome::Ran(ran)) => {
                 let steps = command.as_run().map_or(&[][..], |run| &run.steps);
-                self.note(of_steps(steps, ran.results.as_deref().unwrap_or_default()));
+                self.note_steps(steps, ran.results.as_deref().unwrap_or_default());
             }
             (Command::Txn(txn), Outcome::Txn(ran)) => {
                 let operations = if ran.succeeded {

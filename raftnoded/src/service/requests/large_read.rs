@@ -1,4 +1,4 @@
-//! Reads of collections that exceed the limit of an ordinary reply. No frame could hold them, so the member of the
+//! Reads that exceed the limit of an ordinary reply. No frame could hold them, so the member of the
 //! client runs them.
 
 use common::{
@@ -26,13 +26,16 @@ impl Read for LargeRead {
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<StepsReply, Error> {
-        let reply = reading.on_thread(self, || reading.view()).await?;
-        if !reply.has_expired && !reading.is_date_outdated()? {
-            return Ok(reply);
+        let mut reply = reading.on_thread(self, || reading.view()).await?;
+        if reply.has_expired || reading.is_date_outdated()? {
+            drop(reply);
+            reading.hide_expired().await?;
+            reply = reading.on_thread(self, || reading.view()).await?;
         }
-        drop(reply);
-        reading.hide_expired().await?;
-        Ok(reading.on_thread(self, || reading.view()).await?)
+
+        let cache_reads = &reading.resources.cache_reads;
+        cache_reads.note_steps(&self.read.0, &reply.results);
+        Ok(reply)
     }
 
     fn reply(

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Actions, Command, Effects, ExpiringWrite, Fault, Lookup, Outcome, Run, RunReply, Step,
-        StepResult, StepsReply, TypedPut,
+        Actions, Command, Effects, ExpiringWrite, Fault, Outcome, Run, RunReply, Step, StepResult,
+        StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
 use raftnoded_base::engine::Reader;
-use raftnoded_base::limits::{MAX_KEPT_READS, RUN_WORK, Scale};
+use raftnoded_base::limits::{MAX_KEPT_READS, RUN_WORK, Scale, max_large_read};
 
 use super::{
     bloom,
@@ -18,7 +18,12 @@ use super::{
     executor::{Mode, execute},
     float, moves, put, script, txn, value_types,
 };
-use crate::state_machine::context::{Origin, bits, elements::State, lookup, meter::Meter};
+use crate::state_machine::context::{
+    Origin, bits,
+    elements::State,
+    lookup,
+    meter::{Meter, check_limit},
+};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{globals::clock, proposal::Policy, record::Life};
 use crate::state_machine::reads::filter;
@@ -310,16 +315,12 @@ pub fn read_large(
     });
     let state = State::new(reader, clock(reader)?, &meter);
     let mut results = Vec::with_capacity(steps.len());
+    let mut bytes = 0;
     for step in steps {
+        // The meter limits only the elements of collections.
         let result = as_result(read(state, step, now).and_then(|result| {
-            // A lookup has counted its elements, but no value and no bits.
-            let has_elements = matches!(
-                (step, &result),
-                (Step::Lookup(it), StepResult::Found(_)) if !matches!(it.operation, Lookup::Bits(_))
-            );
-            if !has_elements {
-                meter.hold(0, result.size())?;
-            }
+            bytes += result.size();
+            check_limit(bytes, max_large_read(scale))?;
             Ok(result)
         }))?;
         if let StepResult::Rejected(Rejection::ReplyTooLarge { .. }) = result {
