@@ -14,7 +14,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, client_of, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, wait_for};
 
 /// A `raftctl` process in the background.
 struct Running(Child);
@@ -156,7 +156,7 @@ async fn a_holder_whose_key_is_deleted_stops_before_the_next_one_starts() {
 
 async fn a_waiter_outwaits_a_holder_without_a_key_and_tells_the_watchers() {
     let cluster = Cluster::single(&[]).await;
-    let space = client_of(&[cluster.address(0)]).namespace("default");
+    let space = cluster.client_of(0).await.namespace("default");
     let holder = space.lock("l").await.expect("lock");
     let waiter = space
         .lock("l")

@@ -415,8 +415,11 @@ impl Contender {
         let put = self.namespace.put(entry.key, entry.value);
         match put.lease(self.lease).if_present().await {
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => Err(self.lost_error()),
-            // This contender holds the name, even if a full cluster refuses the write.
-            Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
+            // This contender holds the name, even if there is no room for the write.
+            Ok(_)
+            | Err(Error::ReadOnly { .. } | Error::Rejected(Rejection::QuotaExceeded { .. })) => {
+                Ok(())
+            }
             Err(error) => Err(error),
         }
     }

@@ -111,7 +111,7 @@ impl Claim<'_> {
         }
         let process = match holder.lease.filter(|_| holder.version == 0) {
             Some(lease) => format!("lease {lease}, whose key was deleted"),
-            None => quote(&holder.value).to_string(),
+            None => quote(&holder.value),
         };
         let token = holder.create_revision;
         let held_by = format!("{} is held by {process} (token {token})", self.title());

@@ -1,5 +1,6 @@
 //! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages,
-//! [`ledger`] the credit of recent pops, [`recent`] the changes that abort transactions, and [`bookmarks`] the positions of scans.
+//! [`ledger`] the credit of recent pops, [`recent`] the changes that abort transactions, and [`bookmarks`] the
+//! positions of scans.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses

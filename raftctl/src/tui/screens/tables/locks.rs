@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use common::{
     Error, Rejection,
     protocol::lock_prefix,
-    types::{DescribeLease, Entry, Get, LeaseId, ListLeases},
+    types::{DescribeLease, Entry, LeaseId, ListLeases},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -100,20 +100,18 @@ async fn lock(source: &Source, (namespace, name): Name) -> Result<Option<Item>, 
     if source.rights.cannot_read(&namespace, &prefix) {
         return Ok(None);
     }
-    let list = source.client.namespace(&namespace).list(prefix);
-    let mut entries = Box::pin(list.keys_only().entries());
-    let mut queue = Vec::new();
-    while let Some(entry) = entries.try_next().await? {
-        if entry.lease.and_then(|id| name_in(&entry.key, id)) == Some(&name[..]) {
-            queue.push((entry.create_revision, entry.key));
-        }
-    }
-    let waiters = queue.len().saturating_sub(1) as u64;
-    let Some((_, key)) = queue.into_iter().min() else {
+    let space = source.client.namespace(&namespace);
+    let Some(holder) = space.holder(&name).await? else {
         return Ok(None);
     };
-    let holder = source.read(Get::new(&namespace, key)).await?.entry;
-    Ok(holder.and_then(|holder| item(&namespace, &name, &holder, waiters)))
+
+    let mut entries = Box::pin(space.list(prefix).keys_only().entries());
+    let mut waiters = 0;
+    while let Some(entry) = entries.try_next().await? {
+        let contends = entry.lease.and_then(|id| name_in(&entry.key, id)) == Some(&name[..]);
+        waiters += u64::from(contends && entry.key != holder.key);
+    }
+    Ok(item(&namespace, &name, &holder, waiters))
 }
 
 pub(crate) fn item(namespace: &str, name: &[u8], holder: &Entry, waiters: u64) -> Option<Item> {
