@@ -156,6 +156,9 @@ pub const HELD_BYTES: u64 = 80;
 /// Up to this many values of a list are looked up one by one, which is faster than a scan.
 pub const FEW_VALUES: u64 = 8;
 
+/// The memory in which a scan sorts the long members of a sorted set that have the same score and start.
+pub const TIED_BYTES: u64 = 16 << 20;
+
 /// Removing more elements than this one by one is slower than starting again with those that stay.
 pub const MANY_ELEMENTS: u64 = 1000;
 

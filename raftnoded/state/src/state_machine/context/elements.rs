@@ -10,7 +10,7 @@ use common::{
 use raftnoded_base::engine::{self, RawKey, Reader, Slice};
 use raftnoded_base::limits::FEW_VALUES;
 
-use super::{current::Context, meter::Meter};
+use super::{current::Context, meter::Meter, ties::Untied};
 use crate::state_machine::layout::collection::{self, NAMED, ORDERED, Record};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;
@@ -20,6 +20,9 @@ use crate::state_machine::refusal::StoreError;
 
 /// Records that were counted, but not decoded.
 pub(crate) type Records<'a> = Box<dyn Iterator<Item = Result<engine::Record, StoreError>> + 'a>;
+
+/// A static, so that a scan can borrow it for any lifetime.
+static ALL: Span = Span::ALL;
 
 /// The state that a step reads.
 #[derive(Clone, Copy)]
@@ -175,6 +178,14 @@ impl<'a> Elements<'a> {
 
     /// Returns one record for each element, in order.
     pub(crate) fn all(&self, from: End) -> Records<'a> {
+        match self.record.kind == CollectionKind::SortedSet {
+            true => self.within(&ALL, from),
+            false => self.stored(from),
+        }
+    }
+
+    /// Like [`all`](Self::all), but it saves the work of sorting [ties](super::ties).
+    pub(crate) fn stored(&self, from: End) -> Records<'a> {
         if !self.record.has_order() {
             return self.named_from(&[]);
         }
@@ -244,12 +255,32 @@ impl<'a> Elements<'a> {
         )
     }
 
-    /// Returns the records of a span that is not given by ranks.
+    /// Returns the records of a span in order. A span of ranks has all records.
     pub(crate) fn within<'s>(&self, span: &'s Span, from: End) -> Records<'s>
     where
         'a: 's,
     {
-        let (start, end) = self.bounds(span);
+        if self.record.kind != CollectionKind::SortedSet {
+            return self.stored_within(span, from);
+        }
+        let (set, (start, end)) = (*self, self.bounds(span));
+        let scan = move |keys: Range<RawKey>| set.matching(span, (keys.start, keys.end), from);
+        Box::new(Untied::new(self.state.reader, start..end, from, scan))
+    }
+
+    /// Like [`within`](Self::within), but it saves the work of sorting [ties](super::ties).
+    pub(crate) fn stored_within<'s>(&self, span: &'s Span, from: End) -> Records<'s>
+    where
+        'a: 's,
+    {
+        self.matching(span, self.bounds(span), from)
+    }
+
+    /// Returns the records of a span between two keys within its bounds.
+    fn matching<'s>(&self, span: &'s Span, (start, end): (RawKey, RawKey), from: End) -> Records<'s>
+    where
+        'a: 's,
+    {
         let records = self.between(start, end, from);
         let Span::Names(low, high) = span else {
             return records;
@@ -338,7 +369,7 @@ impl<'a> Elements<'a> {
                 Ok(ranks.end - ranks.start)
             }
             Span::Scores(..) | Span::Names(..) | Span::Ids(..) => self
-                .within(span, End::Front)
+                .stored_within(span, End::Front)
                 .try_fold(0, |count, found| found.map(|_| count + 1)),
         }
     }

@@ -10,6 +10,7 @@
 //! | [`lookup`] | Finds entries, and counts that as work. |
 //! | [`bits`] | Reads a value or a bitmap in the same way. |
 //! | [`elements`] | Reads the records of a collection. |
+//! | [`ties`] | Puts the long members of a sorted set in order. |
 //! | [`removals`] | Notes what clients have removed from a collection that was deleted. |
 //! | [`current`] | Defines the context. |
 //! | [`meter`] | Counts and limits the work and the memory of a command or a step. |
@@ -23,5 +24,6 @@ pub(super) mod locks;
 pub(super) mod lookup;
 pub(super) mod meter;
 pub(super) mod removals;
+mod ties;
 
 pub(crate) use current::{Context, Origin};

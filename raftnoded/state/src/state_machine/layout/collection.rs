@@ -14,7 +14,7 @@
 //! Names are hashed for three reasons. Keys stay short, however long a member is. A position among them is a
 //! number, so every member can continue a scan. And a random position has a random element.
 
-use std::num::NonZeroU64;
+use std::{num::NonZeroU64, ops::Range};
 
 use bytes::Bytes;
 use common::{
@@ -39,7 +39,8 @@ const HASH_BYTES: usize = 14;
 
 pub(crate) type NameHash = [u8; HASH_BYTES];
 
-/// The part of a member that decides its order. The record of a longer one has the whole element.
+/// The part of a member that is in its key. The key of a longer one ends with its hash, and its record has the whole
+/// element.
 pub(crate) const ORDERED_BYTES: usize = 1024;
 
 /// The first position of a new list. It can grow in both directions.
@@ -257,6 +258,14 @@ pub(crate) fn scored(score: Score, name: &[u8]) -> Vec<u8> {
     [&sortable(score).to_be_bytes()[..], name].concat()
 }
 
+/// Returns the keys of all long members with the same score and start, if this is the key of one.
+pub(crate) fn tie_of(place: &[u8]) -> Option<Range<RawKey>> {
+    let (shared, hash) =
+        place.split_at_checked(Key::ELEMENT_PREFIX + size_of::<u64>() + ORDERED_BYTES)?;
+    let followed_by = |suffix: &[u8]| RawKey::from([shared, suffix].concat());
+    (!hash.is_empty()).then(|| followed_by(&[0])..followed_by(&[u8::MAX; HASH_BYTES + 1]))
+}
+
 /// Returns the part of a key after the id and the section.
 pub(crate) fn rest_of(place: &[u8]) -> &[u8] {
     place.get(Key::ELEMENT_PREFIX..).unwrap_or_default()
@@ -292,6 +301,12 @@ pub(crate) fn decode(place: &[u8], stored: &[u8]) -> Result<Element, EngineError
 pub(crate) fn borrow_value<'a>(place: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EngineError> {
     let (_variant, _name, value): (u32, &[u8], _) = record::decode(Key::decode(place)?, stored)?;
     Ok(value)
+}
+
+/// Returns the name of a long member without copying it.
+pub(crate) fn borrow_name<'a>(place: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EngineError> {
+    let (_variant, name, _score): (u32, _, f64) = record::decode(Key::decode(place)?, stored)?;
+    Ok(name)
 }
 
 pub(crate) fn value_of(field: Element) -> Option<Bytes> {

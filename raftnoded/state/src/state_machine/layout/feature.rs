@@ -63,6 +63,8 @@ pub(crate) enum Feature {
     /// RocksDB keeps large values in files of their own. The chunks of a history are cut to suit them.
     ValueFiles,
 
+    /// The members of a sorted set are ordered by all their bytes, not only by those in their keys.
+    OrderedTies,
     /// An undo reverts whole actions. It removes the collections that they have created, and leaves drafts alone.
     WholeActions,
     /// An entry notes that a client has claimed its key, so that an undo can tell a lock.
@@ -100,7 +102,8 @@ impl Feature {
             Self::Owners | Self::LruCaches | Self::LastingHistories => 3,
             Self::BitmapValues | Self::LeasedUndo | Self::KeptParts => 4,
             Self::Moves | Self::TracedParts | Self::LargeStores | Self::ValueFiles => 5,
-            Self::WholeActions
+            Self::OrderedTies
+            | Self::WholeActions
             | Self::Claims
             | Self::ExactMerges
             | Self::PrivateMoves

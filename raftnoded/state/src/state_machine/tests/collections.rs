@@ -5,13 +5,15 @@ use std::ops::Bound;
 use common::{
     Error,
     protocol::{
-        AddRule, Aggregate, Combination, End, Lookup, Mutation, OnCollection, SetOperator, Span,
-        Undo,
+        AddRule, Aggregate, Answer, Combination, End, Lookup, Mutation, OnCollection, Selection,
+        SetOperator, Span, Undo,
     },
 };
+use raftnoded_base::limits::TIED_BYTES;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
+use crate::state_machine::{commands::run::read_large, layout::collection};
 
 const DEFAULT: &str = "default";
 
@@ -210,6 +212,148 @@ fn collections_follow_their_model_on_every_engine() {
         store.restore(&snapshot).unwrap();
         assert_eq!(elements(&store, "scores"), sorted);
     }
+}
+
+/// Returns a member whose name has `length` equal bytes before its end.
+fn long_member(score: u8, length: usize, end: &[u8]) -> Element {
+    let name = [&vec![b'x'; length][..], end].concat();
+    Element::Scored(name.into(), f64::from(score).try_into().unwrap())
+}
+
+fn change_sorted(store: &mut Store, operation: Mutation) -> Answer {
+    let step = mutate("scores", CollectionKind::SortedSet, operation);
+    match results(store.apply(&[alone(step)]).remove(0)).remove(0) {
+        StepResult::Mutated(answer) => answer,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn read_sorted(store: &Store, operation: Lookup) -> Answer {
+    let step = Step::Lookup(Box::new(OnCollection {
+        namespace: DEFAULT.to_owned(),
+        key: "scores".into(),
+        kind: CollectionKind::SortedSet,
+        operation,
+    }));
+    let reply = read_large(&**store.engine(), &[step], Default::default(), store.now);
+    match reply.unwrap().results.remove(0) {
+        StepResult::Found(answer) => answer,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn pop_sorted(store: &mut Store, end: End, count: u64) -> Answer {
+    let others = Vec::new();
+    change_sorted(store, Mutation::Pop { others, end, count })
+}
+
+/// Asserts that the sorted set has these members in this order, from both ends.
+fn assert_order(store: &Store, sorted: &[Element]) {
+    let reversed = sorted.iter().rev().cloned().collect();
+    for (from, expected) in [(End::Front, sorted.to_vec()), (End::Back, reversed)] {
+        let every_score = Span::Scores(Bound::Unbounded, Bound::Unbounded);
+        let selection = Selection {
+            from,
+            ..every_score.into()
+        };
+        let found = read_sorted(store, Lookup::Select(selection));
+        assert!(found == Answer::Elements(expected), "from {from:?}");
+    }
+}
+
+#[test]
+fn long_members_are_in_order_although_an_earlier_level_has_stored_them() {
+    // The names end before, at and after the last byte that a key holds.
+    let mut sorted = Vec::new();
+    for (score, length) in [(1, 1022), (1, 1023), (1, 1024), (1, 1100), (2, 1101)] {
+        let ends: [&[u8]; 5] = [b"\0", b"a", b"ab", b"b", b"\xff"];
+        sorted.extend(ends.map(|end| long_member(score, length, end)));
+    }
+    sorted.sort_by_key(|member| (member.score(), member.name().clone()));
+
+    for mut store in Store::on_every_engine() {
+        store.apply(&[raise(5), create(DEFAULT)]);
+        change_sorted(
+            &mut store,
+            Mutation::Add(sorted.clone(), AddRule::default()),
+        );
+        store.apply(&[raise(6)]);
+        assert_order(&store, &sorted);
+
+        for (rank, member) in (0..).zip(&sorted) {
+            let (name, from) = (member.name().clone(), End::Front);
+            let found = read_sorted(&store, Lookup::Rank { name, from });
+            assert_eq!(found, Answer::Numbered(rank, vec![member.clone()]));
+
+            let span = Span::Ranks(rank as i64, rank as i64);
+            let found = read_sorted(&store, Lookup::Select(span.into()));
+            assert_eq!(found, Answer::Elements(vec![member.clone()]));
+        }
+
+        let page = read_elements(
+            &**store.engine(),
+            &ReadElements::new(DEFAULT, "scores"),
+            store.now,
+        );
+        assert_eq!(page.unwrap().elements, sorted);
+
+        // The pops leave only the first score, as a range of names requires.
+        for member in sorted[20..].iter().rev() {
+            let popped = pop_sorted(&mut store, End::Back, 1);
+            assert_eq!(popped, Answer::Numbered(0, vec![member.clone()]));
+        }
+        for first in 0..17 {
+            let (low, high) = (sorted[first].name(), sorted[first + 3].name());
+            let span = Span::Names(Bound::Excluded(low.clone()), Bound::Included(high.clone()));
+            let found = read_sorted(&store, Lookup::Select(span.into()));
+            assert_eq!(found, Answer::Elements(sorted[first + 1..][..3].to_vec()));
+        }
+
+        change_sorted(&mut store, Mutation::RemoveSpan(Span::Ranks(7, 12)));
+        assert_order(&store, &[&sorted[..7], &sorted[13..20]].concat());
+        invariants::check(&**store.engine());
+    }
+}
+
+#[test]
+fn an_old_log_pops_long_members_in_the_order_of_their_hashes() {
+    let mut members = Vec::from_iter((b'a'..=b'h').map(|end| long_member(0, 1100, &[end])));
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[raise(5)]);
+    change_sorted(
+        &mut store,
+        Mutation::Add(members.clone(), AddRule::default()),
+    );
+
+    members.sort_by_key(|member| collection::hash(member.name()));
+    assert_eq!(
+        pop_sorted(&mut store, End::Front, 8),
+        Answer::Numbered(0, members)
+    );
+}
+
+#[test]
+fn a_tie_is_in_order_although_it_is_sorted_in_parts() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[raise(6)]);
+
+    // Sorting holds each name twice. The short members fit between the long ones.
+    let length = |end: u8| {
+        if end.is_multiple_of(2) {
+            TIED_BYTES / 17
+        } else {
+            1
+        }
+    };
+    let member = |end| long_member(0, 1024, &vec![end; length(end) as usize]);
+    let sorted = Vec::from_iter((0..24).map(member));
+    for members in sorted.chunks(2) {
+        change_sorted(
+            &mut store,
+            Mutation::Add(members.to_vec(), AddRule::default()),
+        );
+    }
+    assert_order(&store, &sorted);
 }
 
 #[test]

@@ -18,7 +18,7 @@ struct Source<'a>(Elements<'a>, f64);
 impl Source<'_> {
     /// Returns the members with their weighted scores.
     fn members(&self) -> impl Iterator<Item = Result<(Bytes, f64), StoreError>> {
-        self.0.all(End::Front).map(|found| {
+        self.0.stored(End::Front).map(|found| {
             let (place, stored) = found?;
             let element = collection::decode(&place, &stored)?;
             Ok((element.name().clone(), or_zero(self.weighted(&element))))

@@ -108,5 +108,10 @@ pub fn read_elements(
         page.elements.push(element);
     }
 
+    // A token is a key, so the pages cut the ties of a sorted set in the order of their keys.
+    if record.kind == CollectionKind::SortedSet {
+        page.elements
+            .sort_by_key(|member| (member.score(), member.name().clone()));
+    }
     Ok(page)
 }

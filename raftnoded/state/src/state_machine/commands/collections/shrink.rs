@@ -65,7 +65,7 @@ fn remove_some(writer: &mut Writer<'_, '_>, span: &Span, limit: u64) -> Result<A
         skip(&mut records, before.min(after))?;
         (end, records, limit.min(ranks.end - ranks.start))
     } else {
-        (End::Front, all.within(span, End::Front), limit)
+        (End::Front, all.stored_within(span, End::Front), limit)
     };
     let (mut elements, mut bytes, mut has_more) = (Vec::new(), 0, false);
     for found in records.take(to_usize(count)) {

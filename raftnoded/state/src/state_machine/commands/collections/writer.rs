@@ -429,7 +429,7 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Finds the first and last ordered record again.
     fn find_edges(&mut self) -> Result<(), StoreError> {
         for (end, is_lost) in [End::Front, End::Back].into_iter().zip(self.lost_edges) {
-            let found = is_lost.then(|| self.read().all(end).next()).flatten();
+            let found = is_lost.then(|| self.read().stored(end).next()).flatten();
             match (found.transpose()?, end) {
                 (Some((place, _)), End::Front) => self.record.low = collection::edge(&place),
                 (Some((place, _)), End::Back) => self.record.high = collection::edge(&place),
