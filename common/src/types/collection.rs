@@ -157,7 +157,7 @@ impl FromStr for Score {
     }
 }
 
-/// Formats as Redis 7.2 does: with the fewest digits that identify the number.
+/// Formats with the fewest digits that identify the number. Only very large and very small ones have an exponent.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = self.0;
@@ -394,7 +394,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scores_have_the_text_of_redis() {
+    fn scores_keep_their_text() {
         for text in [
             "0",
             "-3",

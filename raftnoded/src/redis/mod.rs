@@ -1,6 +1,7 @@
 //! The Redis language: what its commands and scripts mean. It knows no connection and no cluster.
 //!
 //! - [`request`] and [`reply`]: the bytes of the protocol.
+//! - [`float`]: the text of scores.
 //! - [`commands`]: turns a command into steps, and their results into a reply.
 //! - [`script`]: runs Lua scripts, whose calls are the same commands.
 //!
@@ -14,6 +15,7 @@
 pub(crate) mod commands;
 pub(crate) mod databases;
 pub(crate) mod expiry;
+mod float;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(crate) mod script;

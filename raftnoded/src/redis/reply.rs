@@ -3,6 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use common::{Error, ErrorCode, Rejection, protocol::Fault, types::Score};
 
+use super::float;
+
 /// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -143,8 +145,10 @@ impl Reply {
             Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
 
-            Self::Double(score) if version == Version::Three => line(out, b',', &score.to_string()),
-            Self::Double(score) => Self::write_bytes(out, score.to_string().as_bytes()),
+            Self::Double(score) if version == Version::Three => {
+                line(out, b',', &float::text(score))
+            }
+            Self::Double(score) => Self::write_bytes(out, float::text(score).as_bytes()),
 
             Self::Set(items) if version == Version::Three => aggregate(out, b'~', items, rest),
             Self::Push(items) if version == Version::Three => aggregate(out, b'>', items, rest),
@@ -264,8 +268,8 @@ impl From<&Rejection> for Reply {
             Rejection::IntegerOverflow { .. } => {
                 Self::error("increment or decrement would overflow")
             }
+            Rejection::NotAHyperLogLog { .. } => Self::Error(NO_HYPERLOGLOG.to_owned()),
             Rejection::NoFields { .. }
-            | Rejection::NotAHyperLogLog { .. }
             | Rejection::NoValue { .. }
             | Rejection::NotABloomFilter { .. } => Self::Error(WRONG_TYPE.to_owned()),
             Rejection::ValueTooLarge { .. } => {
@@ -304,3 +308,5 @@ impl From<Fault> for Reply {
 
 pub(crate) const WRONG_TYPE: &str =
     "WRONGTYPE Operation against a key holding the wrong kind of value";
+
+pub(crate) const NO_HYPERLOGLOG: &str = "WRONGTYPE Key is not a valid HyperLogLog string value.";

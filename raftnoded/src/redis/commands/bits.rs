@@ -39,7 +39,7 @@ fn bit(at: &[u8]) -> Plan<BitField> {
 
 fn field(kind: &[u8], at: &[u8], change: Option<(BitChange, Overflow)>) -> Plan<BitField> {
     let width = kind.get(1..).and_then(|it| integer(it).ok());
-    let (is_signed, width) = match (kind.first().map(u8::to_ascii_lowercase), width) {
+    let (is_signed, width) = match (kind.first(), width) {
         (Some(b'i'), Some(width @ 1..=64)) => (true, width as u8),
         (Some(b'u'), Some(width @ 1..=63)) => (false, width as u8),
         _ => {

@@ -14,6 +14,7 @@ use super::{
     Answer, OpenRun, Pattern, Plan, Reply, Request, Results, integer, mismatch, option, parse,
     syntax_error,
 };
+use crate::redis::float;
 
 /// The collection of a command.
 #[derive(Clone, Copy)]
@@ -153,7 +154,10 @@ pub(super) fn sample_with(request: &Request, with: &str) -> Plan<Option<(Sample,
     let chosen = sample(integer(count)?)?;
     match options {
         [] => Ok(Some((chosen, false))),
-        [flag] if option(flag) == with => Ok(Some((chosen, true))),
+        [flag] if option(flag) == with => match chosen.count > i64::MAX as u64 / 2 {
+            true => Err(Reply::error("value is out of range")),
+            false => Ok(Some((chosen, true))),
+        },
         _ => Err(syntax_error()),
     }
 }
@@ -373,7 +377,7 @@ impl ElementScan {
             }
             match element {
                 Element::Scored(_, score) if self.has_values => {
-                    items.push(Reply::text(score.to_string()))
+                    items.push(Reply::text(float::text(score)))
                 }
                 Element::Field(_, value) if self.has_values => items.push(Reply::Bytes(value)),
                 _ => {}

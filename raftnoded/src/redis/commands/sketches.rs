@@ -5,7 +5,7 @@ use common::{HyperLogLog, types::ValueChange};
 use super::{
     Answer, OpenRun, Plan, Reply, Request, collections::unsigned, distinct, get_all, strings::edit,
 };
-use crate::redis::reply::WRONG_TYPE;
+use crate::redis::reply::NO_HYPERLOGLOG;
 
 pub(super) fn pfadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     // The log gets the registers, which are smaller than the elements.
@@ -34,7 +34,7 @@ pub(super) fn pfcount(request: Request, run: &mut OpenRun) -> Plan<Answer> {
                 let is_damaged = value.starts_with(b"HYLL\x01");
                 return Err(Reply::Error(match is_damaged {
                     true => "INVALIDOBJ Corrupted HLL object detected".to_owned(),
-                    false => WRONG_TYPE.to_owned(),
+                    false => NO_HYPERLOGLOG.to_owned(),
                 }));
             };
             all.merge(&one);

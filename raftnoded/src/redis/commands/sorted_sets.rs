@@ -16,10 +16,11 @@ use super::{
         Awaited, ElementScan, Pop, align, count_common, counted_keys, elements, first_name, name,
         names, number, pop_count, sample, sample_with, timeout, unsigned,
     },
-    integer, mismatch, option, parse,
+    integer, mismatch, option,
     sets::{DIFF, combination},
     syntax_error, wrong_number,
 };
+use crate::redis::float;
 
 const ENDS: [&str; 2] = ["min", "max"];
 
@@ -34,7 +35,7 @@ const fn side(is_reversed: bool) -> End {
 }
 
 fn score(argument: &[u8]) -> Plan<Score> {
-    parse::<Score>(argument).ok_or_else(|| Reply::error("value is not a valid float"))
+    float::exact(argument).ok_or_else(|| Reply::error("value is not a valid float"))
 }
 
 fn score_of(member: Option<Element>) -> Reply {
@@ -77,8 +78,8 @@ fn nested(popped: &[Element]) -> Vec<Reply> {
 fn span(by: u8, low: &Bytes, high: &Bytes) -> Plan<Span> {
     let score = |bound: &[u8]| {
         let parsed = match bound {
-            [b'(', rest @ ..] => parse::<Score>(rest).map(Bound::Excluded),
-            _ => parse::<Score>(bound).map(Bound::Included),
+            [b'(', rest @ ..] => float::rounded(rest).map(Bound::Excluded),
+            _ => float::rounded(bound).map(Bound::Included),
         };
         parsed.ok_or_else(|| Reply::error("min or max is not a float"))
     };
@@ -365,7 +366,7 @@ fn weighted(operator: usize, keys: &[Bytes], mut options: &[Bytes]) -> Plan<(Com
                 rest
             }
             ("weights", rest) if operator != DIFF && rest.len() >= keys.len() => {
-                let weights = rest[..keys.len()].iter().map(|it| parse::<Score>(it));
+                let weights = rest[..keys.len()].iter().map(|it| float::exact(it));
                 let weights = weights.collect::<Option<_>>();
                 combined.weights =
                     weights.ok_or_else(|| Reply::error("weight value is not a float"))?;

@@ -6,6 +6,7 @@ use mlua::{IntoLua, Lua, Table, Value};
 
 use super::limits::{self, Exceeded};
 use crate::redis::{
+    float,
     reply::{Reply, Version, head, line},
     request::Request,
 };
@@ -42,7 +43,7 @@ pub(super) fn request(
         let argument = match (&value, number(&value)) {
             (Value::String(text), _) => Bytes::copy_from_slice(&text.as_bytes()),
             (_, Some(number)) => {
-                Score::try_from(number).map_or_else(|_| "nan".into(), |it| it.to_string().into())
+                Score::try_from(number).map_or_else(|_| "nan".into(), |it| float::text(it).into())
             }
             _ => {
                 return Ok(Err(Reply::error(
@@ -91,7 +92,7 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray | Reply::EncodedArray(..) => Ok(Value::Boolean(false)),
         Reply::Double(score) if is_resp3 => tagged(lua, "double", f64::from(score)),
-        Reply::Double(score) => score.to_string().into_lua(lua),
+        Reply::Double(score) => float::text(score).into_lua(lua),
 
         // In RESP3, a set or a map becomes a table under a field that names its type.
         Reply::Set(members) if is_resp3 => {

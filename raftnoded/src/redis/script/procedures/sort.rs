@@ -100,8 +100,7 @@ impl Host<'_, '_, '_> {
         }
         if !keeps_order {
             all = self.ordered(all, &options, &mut left)?;
-        }
-        if options.is_descending {
+        } else if options.is_descending {
             all.reverse();
         }
 
@@ -152,7 +151,18 @@ impl Host<'_, '_, '_> {
                 element,
             ));
         }
-        weighted.sort_unstable();
+
+        // As in Redis, the elements decide between equal numbers, but elements with equal texts keep their order.
+        weighted.sort_by(|one, other| {
+            let order = match options.is_text {
+                true => one.0.cmp(&other.0),
+                false => one.cmp(other),
+            };
+            match options.is_descending {
+                true => order.reverse(),
+                false => order,
+            }
+        });
         Ok(weighted.into_iter().map(|(_, element)| element).collect())
     }
 

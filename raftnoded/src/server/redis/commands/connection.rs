@@ -63,7 +63,7 @@ pub(super) fn hello(session: &mut Session, request: Request) -> Plan<Reply> {
                 // The password must be present, but is not checked here.
                 options.next().ok_or_else(syntax_error)?;
             }
-            "setname" => name = client_name(options.next().ok_or_else(syntax_error)?)?,
+            "setname" => name = word("Client names", options.next().ok_or_else(syntax_error)?)?,
             _ => return Err(syntax_error()),
         }
     }
@@ -97,17 +97,17 @@ pub(super) fn client(session: &mut Session, request: Request) -> Plan<Reply> {
         ("getname", []) if session.settings.name.is_empty() => Reply::Null,
         ("getname", []) => Reply::text(&session.settings.name),
         ("setname", [name]) => {
-            session.settings.name = client_name(name)?;
+            session.settings.name = word("Client names", name)?;
             Reply::OK
         }
         // LIST gets here only in a transaction, which has no room for all connections. So it shows only this one.
         ("info" | "list", []) => Reply::text(own_line(session)),
         ("setinfo", [attribute, value]) => {
             let (service, id) = (&session.gateway.service, session.origin.id as u64);
-            let (mut library, value) = (service.library(id), String::from_utf8_lossy(value));
+            let mut library = service.library(id);
             match &*option(attribute) {
-                "lib-name" => library.name = value.into_owned(),
-                "lib-ver" => library.version = value.into_owned(),
+                "lib-name" => library.name = word("LIB-NAME", value)?,
+                "lib-ver" => library.version = word("LIB-VER", value)?,
                 _ => return Err(syntax_error()),
             }
             service.set_library(id, &library);
@@ -133,12 +133,12 @@ fn is_on(mode: &[u8]) -> Plan<bool> {
     }
 }
 
-/// A name must not break the line of CLIENT INFO.
-fn client_name(name: &[u8]) -> Plan<String> {
+/// Parses a name that must not break the line of CLIENT INFO. `subject` starts the error.
+fn word(subject: &str, name: &[u8]) -> Plan<String> {
     match name.iter().all(u8::is_ascii_graphic) {
         true => Ok(String::from_utf8_lossy(name).into_owned()),
-        false => Err(Reply::error(
-            "Client names cannot contain spaces, newlines or special characters.",
-        )),
+        false => Err(Reply::error(format!(
+            "{subject} cannot contain spaces, newlines or special characters."
+        ))),
     }
 }
