@@ -124,13 +124,15 @@ pub struct Script {
 impl Script {
     /// Returns the name of the command if the leader has its own code for it, and needs no Lua.
     pub fn procedure(&self) -> Option<&'static str> {
-        const NAMES: [&str; 9] = [
+        const NAMES: [&str; 11] = [
             "bitfield",
             "bitop",
             "copy",
             "dbsize",
             "keys",
+            "msetnx",
             "randomkey",
+            "scan",
             "setbit",
             "sort",
             "sort_ro",

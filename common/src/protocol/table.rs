@@ -195,7 +195,7 @@ requests! {
         TouchValue(Touch),                                                  NeedsTag;
         Publish(Message)                    -> Published,                   NeedsTag;
         /// The leader replaces it by its [`Effects`], so it is never in the log.
-        Script(Script)                      -> Scripted(Bytes),             NeedsTag;
+        Script(Script)                      -> Scripted(Bytes),             NeedsTag, since_script(it);
         /// Only the leader creates it.
         Effects(Effects)                    -> Scripted(Bytes),             NeedsTag;
         Requeue(Requeue)                    -> Requeued,                    NeedsTag;
@@ -355,6 +355,14 @@ impl<P: Payload<Self>> From<P> for Query {
 /// Returns the first version and level that have all of the steps.
 fn since_steps(steps: &[Step]) -> Since {
     steps.iter().map(Step::since).fold(Since::BASE, Since::and)
+}
+
+/// A leader takes a procedure that it does not know for a script in Lua.
+fn since_script(script: &Script) -> Since {
+    match script.procedure() {
+        Some("msetnx" | "scan") => Since::RELEASE_7,
+        _ => Since::BASE,
+    }
 }
 
 /// The entry that raises the level needs the new level, so that a member without it cannot apply the entry.

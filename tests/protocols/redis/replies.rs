@@ -24,11 +24,12 @@ use crate::{
     protocols::transcript::{Step, mask, steps},
 };
 
-const SCRIPTS: [&str; 4] = [
+const SCRIPTS: [&str; 5] = [
     include_str!("replies/types.txt"),
     include_str!("replies/keys.txt"),
     include_str!("replies/bitmaps.txt"),
     include_str!("replies/copies.txt"),
+    include_str!("replies/edges.txt"),
 ];
 
 /// A connection that shows the exact types of replies. The `redis` crate does not, for example of nulls.

@@ -49,6 +49,23 @@ async fn a_script_needs_its_own_grant_and_those_of_its_keys() {
 }
 
 #[tokio::test]
+async fn scan_and_msetnx_in_a_transaction_need_only_the_grants_of_their_keys() {
+    let cluster = start().await;
+    let address = cluster.address(cluster.follower().await).to_owned();
+    let ada = user(&cluster, "ada", &["write:own/k-"]);
+    let mut ada = Connections::open(&address, &ada).await;
+    for (command, expected) in [
+        ("MSETNX k-1 a secret b", "NOPERM "),
+        ("MSETNX k-1 a k-2 b", "*1\r\n:1\r\n"),
+        ("SCAN 0", "NOPERM "),
+        ("SCAN 0 MATCH k-*", "k-2"),
+    ] {
+        let replies = ada.redis(&["SELECT own", "MULTI", command, "EXEC"]).await;
+        assert!(replies.contains(expected), "{command}: {replies}");
+    }
+}
+
+#[tokio::test]
 async fn a_subscriber_needs_the_right_to_read_its_channels() {
     let cluster = start().await;
     let address = cluster.address(cluster.follower().await).to_owned();

@@ -12,9 +12,9 @@ use common::{
 use super::{
     Answer, OpenRun, Plan, Reply, Request, Results,
     collections::{On, elements, found, number, unsigned},
-    help, integer, mismatch, option,
+    integer, mismatch, option,
     streams::{READ_LIMIT, Read, bound, id, id_reply, item, items, parse_ids},
-    syntax_error, unsupported,
+    syntax_error,
 };
 
 /// The number of items that XAUTOCLAIM takes without COUNT, as in Redis.
@@ -78,22 +78,12 @@ fn start(arguments: &[Bytes], may_create: bool) -> Plan<(Start, bool)> {
 }
 
 pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let subcommand = option(&request[1]);
-
-    // Each subcommand but HELP has a key and a group.
     let [_, _, key, group, rest @ ..] = &request[..] else {
-        let forms = [
-            "CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count]",
-            "CREATECONSUMER key group consumer",
-            "DELCONSUMER key group consumer",
-            "DESTROY key group",
-            "SETID key group id|$ [ENTRIESREAD count]",
-        ];
-        return help("XGROUP", &request, &forms);
+        return Err(syntax_error());
     };
 
     // Choose the change, and the function that turns its result into the reply.
-    let (change, reply): (_, fn(Found) -> Reply) = match (&*subcommand, rest) {
+    let (change, reply): (_, fn(Found) -> Reply) = match (&*option(&request[1]), rest) {
         ("create", [_, ..]) => {
             let (start, creates_stream) = start(rest, true)?;
             (
@@ -113,7 +103,7 @@ pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         ("destroy", []) => (GroupChange::Destroy, number),
         ("createconsumer", [name]) => (GroupChange::AddConsumer(name.clone()), number),
         ("delconsumer", [name]) => (GroupChange::RemoveConsumer(name.clone()), number),
-        _ => return Err(unsupported("XGROUP", &subcommand)),
+        _ => return Err(syntax_error()),
     };
 
     let (key, group) = (key.clone(), group.clone());

@@ -5,9 +5,9 @@ use common::types::{CollectionKind, Entry};
 use super::{
     Answer, OpenRun, Plan, Reply, Request,
     collections::{at_least, unsigned},
-    help, inspect, integer,
+    inspect, integer,
     keys::{read_typed, type_of, typed},
-    option,
+    option, syntax_error,
 };
 
 /// The longest string that Redis stores in its object.
@@ -29,21 +29,15 @@ fn encoding(entry: &Entry, kind: &str) -> &'static str {
 }
 
 pub(super) fn object(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let reply: fn(&Entry, &str) -> Reply = match (&*option(&request[1]), request.len()) {
-        ("encoding", 3) => |entry, kind| Reply::text(encoding(entry, kind)),
-        ("refcount", 3) => |_, _| Reply::Integer(1),
+    let reply: fn(&Entry, &str) -> Reply = match &*option(&request[1]) {
+        "encoding" => |entry, kind| Reply::text(encoding(entry, kind)),
+        "refcount" => |_, _| Reply::Integer(1),
         // A key has no time of its last use.
-        ("idletime", 3) => |_, _| Reply::Integer(0),
-        ("freq", 3) => |_, _| {
+        "idletime" => |_, _| Reply::Integer(0),
+        "freq" => |_, _| {
             Reply::error("An LFU maxmemory policy is not selected, access frequency not tracked.")
         },
-        _ => {
-            return help(
-                "OBJECT",
-                &request,
-                &["ENCODING key", "FREQ key", "IDLETIME key", "REFCOUNT key"],
-            );
-        }
+        _ => return Err(syntax_error()),
     };
     run.steps.extend(read_typed(run.namespace, &request[2]));
     Ok(Box::new(move |results| {
@@ -56,13 +50,14 @@ pub(super) fn object(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 
 /// Replies with the size that quotas count.
 pub(super) fn memory(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let key = match (&*option(&request[1]), &request[2..]) {
-        ("usage", [key]) => key,
-        ("usage", [key, name, count]) if option(name) == "samples" => {
-            at_least(0, count, "syntax error").map(|_| key)?
+    let key = &request[2];
+    match &request[3..] {
+        [] => {}
+        [name, count] if option(name) == "samples" => {
+            at_least(0, count, "syntax error")?;
         }
-        _ => return help("MEMORY", &request, &["USAGE key [SAMPLES count]"]),
-    };
+        _ => return Err(syntax_error()),
+    }
     run.push(inspect(run.namespace, key));
     let name = key.len() as u64;
     Ok(Box::new(move |results| {

@@ -23,6 +23,7 @@ mod steps;
 mod stream_info;
 mod streams;
 mod strings;
+mod subcommands;
 mod table;
 
 use std::{str::FromStr, sync::LazyLock};
@@ -161,7 +162,9 @@ impl Handler {
     pub(crate) fn in_transaction(self) -> Self {
         match self {
             // They must see the earlier commands, which only the leader can arrange.
-            Self::Unbatched(Alone::DbSize | Alone::Keys) => Self::Script,
+            Self::Unbatched(Alone::DbSize | Alone::Keys | Alone::MSetNx | Alone::Scan) => {
+                Self::Script
+            }
             other => other,
         }
     }
@@ -253,33 +256,55 @@ fn look_up(request: &Request) -> Result<(&'static str, Handler), Unfit> {
     let Some(&(name, arity, handler, ..)) = row_of(given) else {
         return Err(Unfit::Unknown(option(given).escape_debug().to_string()));
     };
-    let count = i64::try_from(request.len()).unwrap_or(i64::MAX);
-    if count != arity && (arity > 0 || count < -arity) {
-        return Err(Unfit::WrongNumber(name));
+    if !has_arity(request, arity) {
+        return Err(Unfit::WrongNumber(name.to_owned()));
     }
+
     let is_setting = matches!(handler, Handler::Session(_)) || name == "info";
     let sizes = request.iter().map(|part| part.len() + 1);
     if is_setting && !matches!(name, "echo" | "ping") && sizes.sum::<usize>() > MAX_SETTING_BYTES {
         return Err(Unfit::TooLong(name));
     }
+
+    // COMMAND also works without a subcommand.
+    let (rows @ [_, ..], Some(given)) = (subcommands::of(name), request.get(1)) else {
+        return Ok((name, handler));
+    };
+    let subcommand = option(given);
+    let (arity, handler) = match rows.iter().find(|row| row.1 == subcommand) {
+        Some(&(_, _, arity, _)) => (arity, handler),
+        None if subcommand == "help" => (2, Handler::Steps(subcommands::help)),
+        None => return Err(Unfit::UnknownSubcommand(name, subcommand)),
+    };
+    if !has_arity(request, arity) {
+        return Err(Unfit::WrongNumber(format!("{name}|{subcommand}")));
+    }
     Ok((name, handler))
+}
+
+/// Returns whether a request has this number of arguments, or at least that many if the number is negative.
+fn has_arity(request: &Request, arity: i64) -> bool {
+    let count = i64::try_from(request.len()).unwrap_or(i64::MAX);
+    count == arity || (arity < 0 && count >= -arity)
 }
 
 /// Why a request fits no command. Each variant has the name of the command.
 enum Unfit {
     Unknown(String),
-    WrongNumber(&'static str),
+    UnknownSubcommand(&'static str, String),
+    WrongNumber(String),
     TooLong(&'static str),
 }
 
 impl Unfit {
     /// Returns the error in the words that Redis has for scripts. Libraries look for them.
     fn in_script(self) -> Reply {
+        let unknown = |what: String| {
+            Reply::error(format!("Unknown Redis command called from script: {what}"))
+        };
         match self {
-            Self::Unknown(name) => Reply::error(format!(
-                "Unknown Redis command called from script: {}",
-                unknown_command(&name)
-            )),
+            Self::Unknown(name) => unknown(unknown_command(&name)),
+            Self::UnknownSubcommand(name, given) => unknown(unknown_subcommand(name, &given)),
             Self::WrongNumber(_) => {
                 Reply::error("Wrong number of args calling Redis command from script")
             }
@@ -292,7 +317,8 @@ impl From<Unfit> for Reply {
     fn from(unfit: Unfit) -> Self {
         match unfit {
             Unfit::Unknown(name) => Self::error(unknown_command(&name)),
-            Unfit::WrongNumber(name) => wrong_number(name),
+            Unfit::UnknownSubcommand(name, given) => Self::error(unknown_subcommand(name, &given)),
+            Unfit::WrongNumber(name) => wrong_number(&name),
             Unfit::TooLong(name) => {
                 let name = name.to_uppercase();
                 Self::error(format!("{name} has at most {MAX_SETTING_BYTES} bytes"))
@@ -303,6 +329,11 @@ impl From<Unfit> for Reply {
 
 fn unknown_command(name: &str) -> String {
     format!("unknown command '{name}': raftnode does not support it")
+}
+
+fn unknown_subcommand(command: &str, name: &str) -> String {
+    let (command, name) = (command.to_uppercase(), name.escape_debug());
+    format!("unknown subcommand '{name}': raftnode does not support it. Try {command} HELP.")
 }
 
 /// Returns the reply to TIME.
@@ -326,19 +357,6 @@ pub(crate) fn unsupported(command: &str, subcommand: &str) -> Reply {
         "raftnode does not support {command} {} with these arguments",
         subcommand.escape_debug()
     ))
-}
-
-/// Answers a command that has no other subcommand with these arguments than HELP.
-fn help(command: &'static str, request: &Request, forms: &[&'static str]) -> Plan<Answer> {
-    let subcommand = option(&request[1]);
-    if subcommand != "help" || request.len() > 2 {
-        return Err(unsupported(command, &subcommand));
-    }
-    let lines = forms
-        .iter()
-        .map(|form| Reply::text(format!("{command} {form}")));
-    // It has no steps, so its reply is known now, like an error.
-    Err(Reply::Array(lines.collect()))
 }
 
 /// Parses an argument as text.

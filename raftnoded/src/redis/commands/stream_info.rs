@@ -13,7 +13,7 @@ use super::{
     Answer, OpenRun, Plan, Reply, Request, Results,
     collections::{On, elements, found, unsigned},
     groups::{lacks_group, rows},
-    help, integer, mismatch, option,
+    integer, mismatch, option,
     streams::{id_reply, item, items},
     syntax_error,
 };
@@ -59,15 +59,7 @@ pub(super) fn xinfo(request: Request, run: &mut OpenRun) -> Plan<Answer> {
                 _ => existing(results).map(listed),
             }))
         }
-        _ => help(
-            "XINFO",
-            &request,
-            &[
-                "CONSUMERS key group",
-                "GROUPS key",
-                "STREAM key [FULL [COUNT count]]",
-            ],
-        ),
+        _ => Err(syntax_error()),
     }
 }
 

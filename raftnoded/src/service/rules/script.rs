@@ -29,6 +29,8 @@ impl CommandPayload for Script {
             match (script.procedure(), &script.request[..]) {
                 // The interpreter is C code in the process that holds the member's private keys.
                 (None, _) => user.has(&Grant::script()),
+                // The listing checks the prefix of its pattern.
+                (Some("scan"), _) => Ok(()),
                 // Its other rights are checked while it runs.
                 (Some("bitop"), [_, _, key, ..]) | (_, [_, key, ..]) => {
                     user.read(&script.namespace, key)

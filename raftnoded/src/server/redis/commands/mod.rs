@@ -71,6 +71,13 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
     // An unknown or malformed command also fails the transaction that it is part of.
     let (name, handler) = match find(&request) {
         Ok(found) => found,
+        Err(_) if request.first().is_some_and(|name| option(name) == "exec") => {
+            // The client takes the transaction for finished, so its next commands must not be queued.
+            let _ = session.discard();
+            return Planned::Reply(Reply::Error(
+                "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command".to_owned(),
+            ));
+        }
         Err(error) => {
             session.break_transaction();
             return Planned::Reply(error);
