@@ -115,6 +115,10 @@ requests! {
         Actions(Actions)                           -> Ran(RunReply),                NeedsTag, Since::RELEASE_7.and(since_steps(&it.run.steps));
         /// Runs a Redis transaction, unless a watched key has changed. The leader replaces it by a `Run`.
         WatchedRun(WatchedRun)                     -> Ran(RunReply),                retry_of_run(&it.run), Since::RELEASE_7.and(since_steps(&it.run.steps));
+        /// Changes the grants and the Redis databases of a user.
+        SetUser(SetUser)                           -> Access(Revision),             NeedsTag, Since::RELEASE_7;
+        /// Changes settings of the cluster.
+        SetClusterSettings(SetClusterSettings)     -> Done,                         NeedsTag, Since::RELEASE_7;
     }
 }
 
@@ -304,6 +308,10 @@ requests! {
         KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),                OnlyReads;
         ListWhole(WholeList)                 -> Whole(WholePage),                      OnlyReads;
         FirstPlace(FirstPlace)               -> Place(Option<Place>),                  OnlyReads, Since::RELEASE_7;
+        /// Lists the Redis databases of all users.
+        UserDatabases(ListUserDatabases)     -> UserDatabases(UserDatabases),          OnlyReads, Since::RELEASE_7;
+        /// Returns the settings of the cluster.
+        ClusterSettings(GetClusterSettings)  -> ClusterSettings(ClusterSettings),      OnlyReads, Since::RELEASE_7;
     }
 }
 
@@ -338,6 +346,8 @@ pub enum QueryReply {
     KeptLogs(Vec<KeptLog>),
     Whole(WholePage),
     Place(Option<Place>),
+    UserDatabases(UserDatabases),
+    ClusterSettings(ClusterSettings),
 }
 
 impl<P: Payload<Self>> From<P> for Command {

@@ -7,6 +7,7 @@
 //! such as `write:.name`: no namespace starts with a dot, and `*` does not cover such a name.
 
 use std::{
+    collections::BTreeMap,
     fmt::{self, Display},
     str::FromStr,
     time::Duration,
@@ -251,6 +252,40 @@ pub struct SetGrants {
     /// The effect on existing grants.
     pub mode: GrantMode,
 }
+
+/// Gives grants and Redis databases to a user, in one change.
+///
+/// Without it, database 0 is the first namespace in the first grants for keys that the user gets. No later change of
+/// grants or roles moves a database.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetUser {
+    /// The name of the user.
+    pub name: String,
+    /// The grants. To change only the databases, add none.
+    pub grants: Vec<Grant>,
+    /// The effect on existing grants.
+    pub mode: GrantMode,
+    /// The namespaces of its databases 0, 1, 2 and so on. The further databases are those of the cluster.
+    pub databases: Vec<String>,
+}
+
+impl SetUser {
+    /// Returns the part that changes the grants.
+    pub fn to_grants(&self) -> SetGrants {
+        SetGrants {
+            to: Grantee::User(self.name.clone()),
+            grants: self.grants.clone(),
+            mode: self.mode,
+        }
+    }
+}
+
+/// See [`Query::UserDatabases`](super::Query::UserDatabases).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListUserDatabases;
+
+/// The [databases](SetUser::databases) of each user, by its name.
+pub type UserDatabases = BTreeMap<String, Vec<String>>;
 
 /// Makes a token valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,7 @@ mod access;
 mod activity;
 mod backup;
 mod clients;
+mod cluster;
 mod collection;
 mod command;
 mod history;
@@ -42,6 +43,7 @@ pub use backup::{
     VerifyBackupRequest,
 };
 pub use clients::{ConnectedClient, MAX_LISTED_CLIENTS};
+pub use cluster::{ClusterSettings, GetClusterSettings, SetClusterSettings};
 pub use collection::*;
 pub use command::*;
 pub use history::*;

@@ -21,8 +21,8 @@ use crate::{
     commands::{
         backup, bench, bloom, ca, clients, completion, context, copy, count, debug, del, diff,
         edit, elect, exec, export, get, groups, health, history, hll, import, incr, leader, lease,
-        lock, log_level, login, logout, ls, man, members, ns, put, register, role, slow, snapshot,
-        status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
+        lock, log_level, login, logout, ls, man, members, ns, put, register, role, settings, slow,
+        snapshot, status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
     },
     connection::credentials::{Access, AccessArgs},
     invocation::Invocation,
@@ -226,6 +226,9 @@ enum Command {
     /// Show or transfer leadership
     #[command(subcommand)]
     Leader(leader::Command),
+    /// Show or change the settings that all members share
+    #[command(subcommand)]
+    Settings(settings::Command),
     /// Show or finish an upgrade to a new release
     #[command(subcommand)]
     Upgrade(upgrade::Command),
@@ -439,6 +442,7 @@ impl Command {
             Self::Context(command) => context::run(command, invocation),
             Self::Whoami => whoami::run(invocation).await,
             Self::Leader(command) => leader::run(command, invocation).await,
+            Self::Settings(command) => settings::run(command, invocation).await,
             Self::Upgrade(command) => upgrade::run(command, invocation).await,
             Self::Snapshot(command) => snapshot::run(command, invocation).await,
             Self::Backup(command) => backup::run(command, invocation).await,

@@ -44,6 +44,7 @@ pub(crate) mod put;
 pub(crate) mod register;
 pub(crate) mod role;
 mod selection;
+pub(crate) mod settings;
 pub(crate) mod slow;
 pub(crate) mod snapshot;
 pub(crate) mod status;

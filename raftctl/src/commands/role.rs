@@ -43,7 +43,9 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
-        Command::Set { name, grants } => set(Grantee::Role(name.clone()), grants, invocation).await,
+        Command::Set { name, grants } => {
+            set(Grantee::Role(name.clone()), grants, None, invocation).await
+        }
         Command::Ls => list(false, invocation).await,
         Command::Rm { name, missing } => {
             let role = Grantee::Role(name.clone());

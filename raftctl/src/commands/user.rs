@@ -3,8 +3,12 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use common::{
+    Client, Error,
     json::time::parse_ttl,
-    types::{ChangeAccess, Grant, GrantMode, Grantee, ListAccess, SetGrants},
+    types::{
+        ChangeAccess, Grant, GrantMode, Grantee, ListAccess, ListUserDatabases, SetGrants, SetUser,
+        UserDatabases,
+    },
 };
 use serde_json::json;
 
@@ -36,21 +40,27 @@ pub(crate) enum Command {
         #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
         expires: Option<Duration>,
         #[command(flatten)]
+        databases: DatabasesArgs,
+        #[command(flatten)]
         existing: IfNotExists,
     },
-    /// Change the grants of a user
+    /// Change the grants or the Redis databases of a user
     ///
-    /// The change applies at once, also to open connections.
+    /// New grants apply at once, also to open connections, and move no database. New databases apply to new
+    /// connections.
     #[command(after_help = GRANTS)]
+    #[command(mut_arg("grants", |grants| grants.required(false).required_unless_present("databases")))]
     Set {
         /// User
         name: String,
         #[command(flatten)]
         grants: GrantsArgs,
+        #[command(flatten)]
+        databases: DatabasesArgs,
     },
     /// List users
     ///
-    /// Plain output: NAME, TOKENS, GRANTS.
+    /// Plain output: NAME, TOKENS, GRANTS, DATABASES.
     #[command(visible_alias = "list")]
     Ls,
     /// Remove a user and revoke its tokens
@@ -63,19 +73,37 @@ pub(crate) enum Command {
     },
 }
 
+/// The Redis databases of a user.
+#[derive(clap::Args, Debug)]
+pub(crate) struct DatabasesArgs {
+    /// Namespaces of the user's Redis databases 0, 1, 2, ... A new user gets the first namespace in its grants as
+    /// database 0
+    #[arg(long, value_name = "NS,...", value_delimiter = ',')]
+    databases: Option<Vec<String>>,
+}
+
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Command::Add {
             name,
             grants,
             expires,
+            databases,
             existing,
         } => {
-            let added = add(name, grants, *expires, invocation).await;
-            let compare = async || compare(name, grants, invocation).await;
+            let databases = databases.databases.as_deref();
+            let added = add(name, grants, databases, *expires, invocation).await;
+            let compare = async || compare(name, grants, databases, invocation).await;
             existing.apply(added, &invocation.output, compare).await
         }
-        Command::Set { name, grants } => set(Grantee::User(name.clone()), grants, invocation).await,
+        Command::Set {
+            name,
+            grants,
+            databases,
+        } => {
+            let user = Grantee::User(name.clone());
+            set(user, grants, databases.databases.as_deref(), invocation).await
+        }
         Command::Ls => list(true, invocation).await,
         Command::Rm { name, missing } => {
             let user = Grantee::User(name.clone());
@@ -85,9 +113,25 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     }
 }
 
+/// Gives grants, and the Redis databases of a user if there are any.
+async fn write(client: &Client, set: SetGrants, databases: Option<&[String]>) -> Result<(), Error> {
+    let Some(databases) = databases else {
+        return client.write(ChangeAccess::SetGrants(set)).await.map(drop);
+    };
+
+    let set = SetUser {
+        name: set.to.name().to_owned(),
+        grants: set.grants,
+        mode: set.mode,
+        databases: databases.to_vec(),
+    };
+    client.write(set).await.map(drop)
+}
+
 async fn add(
     name: &str,
     grants: &[Grant],
+    databases: Option<&[String]>,
     expires: Option<Duration>,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
@@ -98,7 +142,7 @@ async fn add(
         mode: GrantMode::Create,
     };
     let client = invocation.connect().await?;
-    client.write(ChangeAccess::SetGrants(set)).await?;
+    write(&client, set, databases).await?;
     let token = token::create(ca, Some(name), expires, invocation).await;
     let token = token.map_err(|failure| {
         let done = format!("user {name} was created without a token");
@@ -110,8 +154,13 @@ async fn add(
     token::print(&token, &invocation.output)
 }
 
-/// Warns if a user has other grants than these.
-async fn compare(name: &str, wanted: &[Grant], invocation: &Invocation) -> Result<(), Failure> {
+/// Warns if a user has other grants or databases than these.
+async fn compare(
+    name: &str,
+    wanted: &[Grant],
+    databases: Option<&[String]>,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let list = client.read(ListAccess, Default::default()).await?;
     let user = Grantee::User(name.to_owned());
@@ -123,28 +172,40 @@ async fn compare(name: &str, wanted: &[Grant], invocation: &Invocation) -> Resul
     let (found, wanted) = (typed(found.map_or(&[], |it| &it.grants)), typed(wanted));
     let mut differences = Differences::default();
     differences.compare("grants", found, &wanted);
-    let (program, name) = (invocation.program(), word(name));
-    let advice = format!("to replace them: {program} user set {name} {wanted}");
+
+    let mut advice = format!(
+        "to replace them: {} user set {} {wanted}",
+        invocation.program(),
+        word(name)
+    );
+    if let Some(databases) = databases.map(|names| names.join(",")) {
+        let mut all = client.read(ListUserDatabases, Default::default()).await?;
+        let found = all.remove(name).unwrap_or_default();
+        differences.compare("databases", found.join(","), &databases);
+        advice += &format!(" --databases {}", word(databases));
+    }
     differences.warn(&user.to_string(), &advice, &invocation.output);
     Ok(())
 }
 
-/// Changes the grants of a user or a role.
+/// Changes the grants of a user or a role, and the databases of a user.
 pub(super) async fn set(
     to: Grantee,
     args: &GrantsArgs,
+    databases: Option<&[String]>,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let set = SetGrants {
         to: to.clone(),
         grants: args.grants.clone(),
-        mode: match args.add {
+        // Without any grants, only the databases change.
+        mode: match args.add || args.grants.is_empty() {
             true => GrantMode::Add,
             false => GrantMode::Replace,
         },
     };
-    client.write(ChangeAccess::SetGrants(set)).await?;
+    write(&client, set, databases).await?;
     let list = client.read(ListAccess, Default::default()).await;
     let list = list.map_err(|error| {
         let hint = hint![
@@ -157,18 +218,26 @@ pub(super) async fn set(
     })?;
     let found = list.grantees.iter().find(|one| one.grantee == to);
     let grants = words(found.map_or(&[], |found| &found.grants));
-    let record = Record::new()
+    let mut record = Record::new()
         .field("name", to.name())
         .field("grants", &grants);
-    invocation
-        .output
-        .done_as(&record, format!("{to}  {grants}"))
+    let mut text = format!("{to}  {grants}");
+    if let Some(databases) = databases.map(|names| names.join(",")) {
+        text += &format!("  databases {databases}");
+        record = record.field("databases", databases);
+    }
+    invocation.output.done_as(&record, text)
 }
 
 /// Prints all users, or all roles.
 pub(super) async fn list(users: bool, invocation: &Invocation) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let list = client.read(ListAccess, Default::default()).await?;
+    let databases = match users {
+        true => databases_of_users(&client).await?,
+        false => UserDatabases::new(),
+    };
+
     let grantees = list.grantees.iter().filter_map(|one| {
         let (related, count) = match &one.grantee {
             Grantee::User(name) if users => {
@@ -185,15 +254,30 @@ pub(super) async fn list(users: bool, invocation: &Invocation) -> Result<(), Fai
             _ => return None,
         };
         let name = one.grantee.name();
-        let record = Record::new()
+        let mut record = Record::new()
             .field("name", name)
             .tone(Tone::Accent)
             .field(related, count)
             .field("grants", words(&one.grants))
             .last();
-        Some(record.with_json(&json!({ "name": name, related: count, "grants": one.grants })))
+        let mut object = json!({ "name": name, related: count, "grants": one.grants });
+        if users {
+            let databases = databases.get(name);
+            let listed = databases.filter(|names| !names.is_empty());
+            record = record.field("databases", listed.map(|names| names.join(",")));
+            object["databases"] = json!(databases);
+        }
+        Some(record.with_json(&object))
     });
     invocation.output.table(grantees)
+}
+
+/// Returns the Redis databases of all users. A cluster stores none until its upgrade is finished.
+async fn databases_of_users(client: &Client) -> Result<UserDatabases, Error> {
+    match client.read(ListUserDatabases, Default::default()).await {
+        Err(Error::UpgradeRequired { .. }) => Ok(UserDatabases::new()),
+        listed => listed,
+    }
 }
 
 /// Removes a user or a role. `effect` continues "this removes user NAME".

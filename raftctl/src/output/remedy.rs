@@ -43,7 +43,7 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
             "raise --max-age, ask another member with --endpoints, or omit --consistency stale".into()
         }
         Error::TooLarge { setting, .. } if setting == Error::MAX_VALUE_SETTING => {
-            format!("raise {setting} of raftnoded on every member, or use a smaller value").into()
+            hint!["raise the limit with ", command(format!("settings set {setting} SIZE")), ", or use a smaller value"]
         }
         Error::Internal { .. } => "the log of the member has details".into(),
 

@@ -7,7 +7,7 @@ use raftnoded_base::{
     process::{failure::Failure, memory},
 };
 
-use super::{Config, Settings, Span, invalid};
+use super::{Config, Settings, Size, Span, invalid};
 
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -64,12 +64,9 @@ impl Config {
             }
         }
 
+        let max_value = Size(self.shared.max_value_bytes());
         for (setting, size, range) in [
-            (
-                "max-value-bytes",
-                self.max_value_bytes,
-                1..=LARGEST_VALUE as u64,
-            ),
+            ("max-value-bytes", max_value, 1..=LARGEST_VALUE as u64),
             ("max-memory", self.max_memory, memory::MIN_LIMIT..=1 << 50),
             ("watch-history", self.watch_history, 0..=1 << 40),
             ("snapshot-every", self.snapshot_every, 1 << 20..=1 << 40),
@@ -81,13 +78,6 @@ impl Config {
                 let reason = format!("{} bytes is not between {min} and {max} bytes", size.0);
                 return Err(invalid(setting, reason));
             }
-        }
-
-        let max_value = self.max_value_bytes.0;
-        if max_value > self.log_segment.0 / 2 {
-            let reason =
-                format!("half of it must hold a value of --max-value-bytes, {max_value} bytes");
-            return Err(invalid("log-segment", reason));
         }
 
         Ok(())

@@ -6,8 +6,8 @@
 //! - [`closed`] decides whether the cluster uses TLS and requires tokens.
 //! - [`checks`] rejects settings that are out of range or in conflict.
 //!
-//! [`Config`] is the result. The precedence is flag, environment, file, default. A start without
-//! settings uses the [`remembered`] ones.
+//! [`Config`] is the result. The precedence is flag, environment, file, the [`remembered`] settings of
+//! earlier starts, default.
 
 mod addresses;
 mod checks;
@@ -19,18 +19,20 @@ pub(crate) mod remembered;
 mod values;
 
 use std::{
+    collections::BTreeSet,
     fmt::Display,
     net::SocketAddr,
     path::{Path, PathBuf},
 };
 
-use common::token::Token;
+use common::{token::Token, types::ClusterSettings};
 use raftnoded_base::process::failure::{Failure, SETTINGS};
 
 use crate::data_dir::{compat, identity::OwnAddresses};
 use addresses::{derive_addresses, is_loopback, resolve};
 use checks::check_cluster;
 use closed::{is_closed, join_token};
+use remembered::Remembered;
 use values::check_name;
 
 pub use crate::data_dir::identity::Store;
@@ -64,8 +66,10 @@ pub struct Config {
     pub closed: bool,
     /// The token with which this node joins a closed cluster.
     pub join_token: Option<Token>,
-    /// The settings that a later start without settings uses.
-    pub lasting: Options,
+    /// The settings of the cluster that this start was given.
+    pub(crate) shared: ClusterSettings,
+    /// The settings of this start and of earlier ones, for the next start.
+    pub(crate) lasting: Remembered,
 }
 
 impl std::ops::Deref for Config {
@@ -77,8 +81,17 @@ impl std::ops::Deref for Config {
 }
 
 impl Config {
-    /// Checks the settings and adds the defaults.
+    /// Checks flags, and adds the settings of earlier starts and the defaults.
     pub fn new(given: &Options) -> Result<Self, Failure> {
+        Self::with_declared(given, &BTreeSet::new())
+    }
+
+    /// Like [`new`](Self::new), but the settings with the names in `declared` are from variables or from a file.
+    pub(crate) fn with_declared(
+        given: &Options,
+        declared: &BTreeSet<String>,
+    ) -> Result<Self, Failure> {
+        remembered::check_forgotten(given)?;
         let mut given = given.clone();
         let mut data_dir = data_dir(&given)?;
         data_dir.extend(given.database.take());
@@ -92,11 +105,16 @@ impl Config {
             None => (host_name(), None, None),
         };
 
-        // A member that is started without settings uses those of its last start.
-        if membership.is_some() && remembered::is_bare(&given) {
-            given = given.or(remembered::read(&data_dir)?);
-        }
-        let lasting = remembered::lasting(&given);
+        // Add the settings of earlier starts. A start that has its own replaces a damaged file.
+        let earlier = match membership.as_ref().map(|_| Remembered::read(&data_dir)) {
+            Some(Ok(earlier)) => earlier,
+            Some(Err(failure)) if remembered::are_neutral(&given.names()) => return Err(failure),
+            Some(Err(_)) | None => Remembered::default(),
+        };
+        let lasting = earlier.update(&given, declared);
+        let shared = given.shared();
+        given = given.or(lasting.of_member());
+
         original::translate(&mut given, membership.is_some())?;
 
         if let Some(name) = &given.name {
@@ -188,6 +206,7 @@ impl Config {
         let config = Self {
             closed: is_closed(&settings, membership.as_ref(), exposed)?,
             join_token,
+            shared,
             lasting,
             default_name,
             default_store,

@@ -6,12 +6,13 @@
 //! be added to any printed command.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use clap::Args;
-use common::token::Token;
+use common::{token::Token, types::ClusterSettings};
 use raftnoded_base::{
     limits::{DEFAULT_LOG_SEGMENT, DEFAULT_WATCH_HISTORY},
     process::{
@@ -57,6 +58,23 @@ macro_rules! options {
             pub fn or(self, below: Self) -> Self {
                 Self { $($name: self.$name.or(below.$name),)+ }
             }
+
+            /// Returns the names of the settings that have a value, such as `max-memory`.
+            pub(crate) fn names(&self) -> BTreeSet<String> {
+                let all = [$((stringify!($name), self.$name.is_some()),)+];
+                let given = all.into_iter().filter(|(_, is_given)| *is_given);
+                given.map(|(field, _)| name_of(field)).collect()
+            }
+
+            /// Keeps the settings whose names pass a test.
+            pub(super) fn filter(self, keeps: impl Fn(&str) -> bool) -> Self {
+                Self { $($name: self.$name.filter(|_| keeps(&name_of(stringify!($name)))),)+ }
+            }
+
+            /// Returns whether a setting has this name.
+            pub(super) fn exists(name: &str) -> bool {
+                [$(stringify!($name),)+].into_iter().any(|field| name_of(field) == name)
+            }
         }
 
         /// The settings with defaults.
@@ -100,9 +118,9 @@ options! {
     #[arg(value_name = "HOST:PORT", overrides_with = "redis_listen")]
     redis_listen / "RAFTNODED_REDIS_LISTEN": String,
     /// Namespaces of the Redis databases 0, 1, 2, ... Other numbers select the namespace with that
-    /// name [default: default]
+    /// name. The cluster keeps the first value, and "raftctl settings set" changes it [default: default]
     #[arg(value_name = "NAMES")]
-    redis_databases / "RAFTNODED_REDIS_DATABASES": Names = Names(vec!["default".to_owned()]),
+    redis_databases / "RAFTNODED_REDIS_DATABASES": Names,
     /// Websites that may use the HTTP API from a browser, such as `https://app.example`
     #[arg(value_name = "ORIGINS")]
     cors / "RAFTNODED_CORS": Origins,
@@ -116,6 +134,10 @@ options! {
     /// Data directory of this member [default: $STATE_DIRECTORY, or $XDG_STATE_HOME/raftnoded]
     #[arg(value_name = "DIR", visible_alias = "volume", short_alias = 'v', overrides_with = "data_dir")]
     data_dir / "RAFTNODED_DATA_DIR": PathBuf,
+    /// Return these settings of earlier starts to their defaults, such as max-memory,cors, or all. Otherwise a
+    /// flag stays until you give another value
+    #[arg(value_name = "NAMES")]
+    forget / "RAFTNODED_FORGET": Names,
     /// Without NAME: --store rocksdb. With NAME: use this folder in --volume (-v) as the data directory
     #[arg(short = 'd', value_name = "NAME", num_args = 0..=1)]
     database / "RAFTNODED_DATABASE": PathBuf,
@@ -156,9 +178,10 @@ options! {
     /// can lose acknowledged writes [default: always]
     #[arg(value_enum)]
     fsync / "RAFTNODED_FSYNC": Fsync = Fsync::Always,
-    /// Maximum size of a value, up to 32MiB. Use the same on all members [default: 1MiB]
+    /// Maximum size of a value, up to 32MiB. The cluster keeps the first value, and "raftctl settings set"
+    /// changes it [default: 1MiB]
     #[arg(value_name = "SIZE")]
-    max_value_bytes / "RAFTNODED_MAX_VALUE_BYTES": Size = Size(1 << 20),
+    max_value_bytes / "RAFTNODED_MAX_VALUE_BYTES": Size,
     /// Maximum number of client connections [default: 10000]
     #[arg(value_name = "N")]
     max_connections / "RAFTNODED_MAX_CONNECTIONS": u32 = 10_000,
@@ -168,9 +191,10 @@ options! {
     /// Memory for recent changes, from which watchers can resume [default: 16MiB]
     #[arg(value_name = "SIZE")]
     watch_history / "RAFTNODED_WATCH_HISTORY": Size = Size(DEFAULT_WATCH_HISTORY),
-    /// Create a namespace when a key is put into it [default: true]
+    /// Create a namespace when a key is put into it. The cluster keeps the first value, and "raftctl settings
+    /// set" changes it [default: true]
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    auto_create_namespaces / "RAFTNODED_AUTO_CREATE_NAMESPACES": bool = true,
+    auto_create_namespaces / "RAFTNODED_AUTO_CREATE_NAMESPACES": bool,
     /// Take a snapshot after this much log [default: 64MiB]
     #[arg(value_name = "SIZE")]
     snapshot_every / "RAFTNODED_SNAPSHOT_EVERY": Size = Size(64 << 20),
@@ -237,6 +261,11 @@ options! {
     insecure / "RAFTNODED_INSECURE": bool = false,
 }
 
+/// Returns the name of the setting in a field of [`Options`].
+fn name_of(field: &str) -> String {
+    field.replace('_', "-")
+}
+
 /// Reads a file that a setting names.
 pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
     common::text::read_file(path).map_err(|error| {
@@ -246,6 +275,15 @@ pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
 }
 
 impl Options {
+    /// Returns the settings that belong to the cluster.
+    pub(crate) fn shared(&self) -> ClusterSettings {
+        ClusterSettings {
+            redis_databases: self.redis_databases.clone().map(|names| names.0),
+            max_value_bytes: self.max_value_bytes.map(|size| size.0),
+            auto_create_namespaces: self.auto_create_namespaces,
+        }
+    }
+
     /// Reads a TOML file.
     pub fn read(path: &Path) -> Result<Self, Failure> {
         toml::from_str(&read_text(path)?).map_err(|error| {

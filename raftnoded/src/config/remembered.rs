@@ -1,42 +1,184 @@
-//! The settings of the last start, in `settings.toml` in the data directory.
+//! The settings of earlier starts, in `settings.toml` in the data directory.
 //!
-//! A start without settings uses them. A start with settings uses only its own, so that removing a flag
-//! from a script has its usual effect. It warns about those that it drops.
+//! A flag stays until a start gives another value, or names it in `--forget`. So one new flag changes one setting.
+//!
+//! Variables and the file of `--config` are *declared* settings. They are written down elsewhere, and an operator expects
+//! that deleting a line has an effect. So those of a start replace all earlier ones. A start without any keeps them.
 
-use std::path::{self, Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{self, Path, PathBuf},
+};
 
 use raftnoded_base::process::{failure::Failure, private_file};
 
-use super::Options;
+use super::{Options, invalid, options::read_text};
 
 pub(crate) const FILE: &str = "settings.toml";
 
-const HEADER: &str = "# The settings of the last start. A start without settings uses them.\n";
+const HEADER: &str = "# The settings of earlier starts. `raftnoded --forget NAME` removes one.";
 
-/// Returns the stored settings, or none.
-pub(crate) fn read(data_dir: &Path) -> Result<Options, Failure> {
-    let path = data_dir.join(FILE);
-    match path.exists() {
-        true => Ok(lasting(&Options::read(&path)?.with_home()?)),
-        false => Ok(Options::default()),
+/// Precedes the names of the declared settings. It is a comment, because raftnode 0.6 rejects unknown keys.
+const DECLARED: &str = "# From variables or --config:";
+
+/// These only say which member to start, and how.
+const NEUTRAL: [&str; 6] = [
+    "name",
+    "data-dir",
+    "database",
+    "log-format",
+    "log-level",
+    "forget",
+];
+
+/// The identity file has these.
+const OF_IDENTITY: [&str; 7] = [
+    "name",
+    "store",
+    "ip",
+    "listen",
+    "advertise",
+    "peer-listen",
+    "peer-advertise",
+];
+
+/// These belong to the cluster. A member keeps them, because a cluster below level 6 cannot store them.
+const SHARED: [&str; 3] = [
+    "redis-databases",
+    "max-value-bytes",
+    "auto-create-namespaces",
+];
+
+/// The settings that outlast a start.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Remembered {
+    pub(crate) options: Options,
+    /// The names of those that came from variables or from `--config`.
+    declared: BTreeSet<String>,
+}
+
+impl Remembered {
+    /// Takes all lasting settings as flags.
+    pub(crate) fn of_flags(given: &Options) -> Self {
+        Self {
+            options: lasting(given),
+            declared: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the stored settings, or none.
+    pub(crate) fn read(data_dir: &Path) -> Result<Self, Failure> {
+        let path = data_dir.join(FILE);
+        if !path.exists() {
+            return Ok(Self::default());
+        }
+
+        let text = read_text(&path)?;
+        let declared = text.lines().filter_map(|line| line.strip_prefix(DECLARED));
+        Ok(Self {
+            options: lasting(&Options::read(&path)?.with_home()?),
+            declared: declared
+                .flat_map(str::split_whitespace)
+                .map(str::to_owned)
+                .collect(),
+        })
+    }
+
+    /// Stores the settings. A damaged file is replaced.
+    pub(crate) fn write(&self, data_dir: &Path) -> Result<(), Failure> {
+        if Self::read(data_dir).is_ok_and(|stored| stored == *self) {
+            return Ok(());
+        }
+
+        let table = toml::Table::try_from(&self.options).map_err(|error| Failure::new(1, error))?;
+        let declared = Vec::from_iter(self.declared.iter().map(String::as_str)).join(" ");
+        let text = format!("{HEADER}\n{DECLARED} {declared}\n{table}");
+        private_file::replace(&data_dir.join(FILE), &text)
+    }
+
+    /// Adds the settings of a start. `declared` names those that are no flags.
+    pub(super) fn update(self, given: &Options, declared: &BTreeSet<String>) -> Self {
+        let mut forgotten = BTreeSet::from_iter(forgotten(given).map(str::to_owned));
+        if given.ca.is_some() {
+            // That is how an operator secures a cluster.
+            forgotten.insert("insecure".to_owned());
+        }
+
+        let mut declared = match are_neutral(declared) {
+            true => &self.declared - &given.names(),
+            false => {
+                forgotten.extend(self.declared);
+                declared.clone()
+            }
+        };
+
+        let is_forgotten = |name: &str| forgotten.contains(name) || forgotten.contains("all");
+        let kept = self
+            .options
+            .filter(|name| SHARED.contains(&name) || !is_forgotten(name));
+        let options = lasting(given).or(kept);
+
+        declared = &declared & &options.names();
+        Self { options, declared }
+    }
+
+    /// Returns the settings that belong to this member alone.
+    pub(super) fn of_member(&self) -> Options {
+        self.options.clone().filter(|name| !SHARED.contains(&name))
+    }
+
+    /// Refuses a start with flags that omits one which lets strangers in. The operator may have removed it to lock them
+    /// out, or may rely on it, and both guesses could do harm.
+    pub(crate) fn check_omitted(&self, given: &Options) -> Result<(), Failure> {
+        let names = given.names();
+        for (name, is_on) in [
+            ("insecure", self.options.insecure == Some(true)),
+            ("cors", self.options.cors.is_some()),
+        ] {
+            if is_on && !names.contains(name) && !are_neutral(&names) {
+                let reason = format!(
+                    "the last start had this setting, which gives others access. Give it again to keep it, or add \
+                     --forget {name}"
+                );
+                return Err(invalid(name, reason));
+            }
+        }
+        Ok(())
     }
 }
 
-/// Returns whether the settings only say which member to start, and how it logs.
-pub(super) fn is_bare(given: &Options) -> bool {
-    let rest = Options {
-        name: None,
-        data_dir: None,
-        database: None,
-        log_format: None,
-        log_level: None,
-        ..given.clone()
-    };
-    rest == Options::default()
+/// Returns whether the settings with these names only say which member to start, and how.
+pub(super) fn are_neutral(names: &BTreeSet<String>) -> bool {
+    names.iter().all(|name| NEUTRAL.contains(&name.as_str()))
+}
+
+/// Returns the names in `--forget`.
+fn forgotten(given: &Options) -> impl Iterator<Item = &str> {
+    let names = given.forget.iter().flat_map(|names| &names.0);
+    names.map(String::as_str)
+}
+
+/// Checks the names in `--forget`.
+pub(super) fn check_forgotten(given: &Options) -> Result<(), Failure> {
+    for name in forgotten(given) {
+        let reason = if SHARED.contains(&name) {
+            format!("{name} belongs to the cluster; run `raftctl settings set --{name} default`")
+        } else if OF_IDENTITY.contains(&name) {
+            format!("a member always keeps its {name}; give the new value instead")
+        } else if name != "all" && !Options::exists(name) {
+            format!(
+                "there is no setting {name:?}; give names without dashes in front, such as max-memory, or all"
+            )
+        } else {
+            continue;
+        };
+        return Err(invalid("forget", reason));
+    }
+    Ok(())
 }
 
 /// Returns the settings to store.
-pub(crate) fn lasting(given: &Options) -> Options {
+fn lasting(given: &Options) -> Options {
     let absolute = |path: &Option<PathBuf>| path::absolute(path.as_ref()?).ok();
 
     Options {
@@ -65,6 +207,7 @@ pub(crate) fn lasting(given: &Options) -> Options {
         log_format: None,
         log_level: None,
         fsync: None,
+        forget: None,
 
         // A later start may have another working directory, so paths are stored as absolute ones.
         backup_dir: absolute(&given.backup_dir),
@@ -76,42 +219,66 @@ pub(crate) fn lasting(given: &Options) -> Options {
     }
 }
 
-/// Stores the settings of this start. Returns the flags that only the last start had.
-pub(crate) fn replace(data_dir: &Path, now: &Options) -> Result<Vec<String>, Failure> {
-    // A damaged file is replaced.
-    let last = read(data_dir).ok();
-    if last.as_ref() == Some(now) {
-        return Ok(Vec::new());
-    }
-    let table =
-        |options: &Options| toml::Table::try_from(options).map_err(|error| Failure::new(1, error));
-    let (last, now) = (table(&last.unwrap_or_default())?, table(now)?);
-    private_file::replace(&data_dir.join(FILE), &format!("{HEADER}{now}"))?;
-    let dropped = last.keys().filter(|name| !now.contains_key(*name));
-    Ok(dropped.map(|name| format!("--{name}")).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn options(toml: &str) -> Options {
-        toml::from_str(toml).unwrap()
+        toml::from_str(&toml.replace("; ", "\n")).unwrap()
+    }
+
+    /// Returns what is stored after some starts. Each has flags and declared settings.
+    fn after(starts: &[(&str, &str)]) -> Remembered {
+        let directory = tempfile::tempdir().unwrap();
+        let read = || Remembered::read(directory.path()).unwrap();
+        for (flags, declared) in starts {
+            let declared = options(declared);
+            let given = options(flags).or(declared.clone());
+            let updated = read().update(&given, &declared.names());
+            updated.write(directory.path()).unwrap();
+        }
+        read()
     }
 
     #[test]
-    fn lasting_settings_are_stored_and_dropped_ones_are_named() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path();
-        let given = "backup-dir = 'b'\ncors = 'https://a.example'\nfsync = 'never'\njoin = 'h:1'";
-        let first = lasting(&options(given));
-        assert_eq!(replace(path, &first).unwrap(), [""; 0]);
-        let stored = read(path).unwrap();
-        assert_eq!(stored, first);
+    fn only_lasting_settings_are_stored() {
+        let stored = after(&[("backup-dir = 'b'; fsync = 'never'; join = 'h:1'", "")]).options;
+        assert_eq!(Vec::from_iter(stored.names()), ["backup-dir"]);
         assert!(stored.backup_dir.unwrap().is_absolute());
-        assert_eq!((stored.fsync, stored.join), (None, None));
-        let second = options("cors = 'https://b.example'");
-        assert_eq!(replace(path, &second).unwrap(), ["--backup-dir"]);
-        assert_eq!(read(path).unwrap(), second);
+    }
+
+    #[test]
+    fn a_start_changes_only_what_it_names() {
+        let first = ("threads = 2; max-value-bytes = '9'", "max-in-flight = 3");
+        for (start, expected) in [
+            (("", ""), "threads = 2; max-in-flight = 3"),
+            (
+                ("threads = 4", "log-level = 'warn'"),
+                "threads = 4; max-in-flight = 3",
+            ),
+            (("forget = 'threads'", ""), "max-in-flight = 3"),
+            (("forget = 'all'; threads = 5", ""), "threads = 5"),
+            (("", "listen = 'h:1'"), "threads = 2"),
+        ] {
+            let stored = after(&[first, ("", ""), start]);
+            assert_eq!(stored.of_member(), options(expected), "{start:?}");
+            assert_eq!(stored.options.shared().max_value_bytes, Some(9));
+        }
+    }
+
+    #[test]
+    fn access_for_strangers_is_neither_kept_nor_dropped_by_a_guess() {
+        for (flags, is_refused, is_kept) in [
+            ("", false, true),
+            ("threads = 2", true, true),
+            ("threads = 2; insecure = true", false, true),
+            ("threads = 2; forget = 'insecure'", false, false),
+            ("ca = 'cluster.pem'", false, false),
+        ] {
+            let stored = after(&[("insecure = true", ""), (flags, "")]);
+            let checked = stored.check_omitted(&options(flags));
+            assert_eq!(checked.is_err(), is_refused, "{flags}");
+            assert_eq!(stored.options.insecure.is_some(), is_kept, "{flags}");
+        }
     }
 }

@@ -11,9 +11,9 @@ fn defaults_are_filled_in() {
     let config = Config::new(&Options::default()).unwrap();
     assert_eq!(config.listen, "127.0.0.1:7420".parse().unwrap());
     assert_eq!(config.peer_listen, "127.0.0.1:7421".parse().unwrap());
-    assert_eq!(config.max_value_bytes, Size(1 << 20));
+    assert_eq!(config.shared.max_value_bytes(), 1 << 20);
     assert_eq!(config.election_timeout.0, Duration::from_millis(300));
-    assert!(config.auto_create_namespaces);
+    assert!(config.shared.auto_create_namespaces());
 }
 
 #[test]
@@ -155,7 +155,13 @@ fn invalid_settings_are_named() {
             "rejoin",
             "address of a member",
         ),
-        ("log-segment = '1MiB'", "log-segment", "must hold a value"),
+        ("forget = 'max-memroy'", "forget", "no setting"),
+        ("forget = 'listen'", "forget", "give the new value"),
+        (
+            "forget = 'max-value-bytes'",
+            "forget",
+            "raftctl settings set",
+        ),
     ] {
         let error = Config::new(&options(toml)).unwrap_err().to_string();
         assert!(

@@ -25,14 +25,14 @@ use super::{
     systemd,
 };
 use crate::{
-    config::{self, Config, Fsync, remembered},
+    config::{self, Config, Fsync},
     data_dir::{
         compat,
         identity::{DataDirectory, Identity},
         open,
     },
     server::Server,
-    service::{Bounds, LocalNode, Service, check_name, open_audit_log},
+    service::{Bounds, LocalNode, Service, check_cluster_settings, open_audit_log},
 };
 
 impl Node {
@@ -41,6 +41,9 @@ impl Node {
         // Ask the service manager to extend its start timeout until the member is ready.
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
+
+        check_cluster_settings(&config.shared)
+            .map_err(|error| Failure::new(SETTINGS, format!("--redis-databases: {error}")))?;
 
         // Lock the data directory, open the ports, and store the settings for the next start.
         check_new_member(&config)?;
@@ -86,10 +89,6 @@ impl Node {
             config: config.clone(),
         });
 
-        for name in &config.redis_databases.0 {
-            check_name(name)
-                .map_err(|error| Failure::new(SETTINGS, format!("--redis-databases: {error}")))?;
-        }
         let server = Server::new(Arc::clone(&service), &config)?;
 
         // `node` is the description of this process that other nodes get.
@@ -190,20 +189,11 @@ fn save_settings(
             written => written?,
         }
     }
-    if let Err(error) = remember_settings(config) {
+    if let Err(error) = config.lasting.write(&config.data_dir) {
         tracing::warn!(%error, "cannot store the settings for the next start");
         has_unsaved |= error.lacks_space();
     }
     Ok(has_unsaved)
-}
-
-/// Stores the settings for a later start without any.
-pub(super) fn remember_settings(config: &Config) -> Result<(), Failure> {
-    let dropped = remembered::replace(&config.data_dir, &config.lasting)?.join(", ");
-    if !dropped.is_empty() {
-        tracing::warn!(dropped, "this start lacks settings of the last one");
-    }
-    Ok(())
 }
 
 /// Opens the keys of a member of a closed cluster, and notes that it is closed.
@@ -268,7 +258,7 @@ fn bounds(config: &Config) -> Bounds {
         );
     }
     Bounds {
-        max_value_bytes: config.max_value_bytes.0 as usize,
+        max_value_bytes: config.lasting.options.shared().max_value_bytes() as usize,
         max_connections: wanted.min(limit),
         max_in_flight: config.max_in_flight as usize,
         scale: Scale::new(memory::factor(memory::available(), config.max_memory.0)),

@@ -25,7 +25,7 @@ use raftnoded_raft::{
 };
 use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
 
-use super::{Node, bind::remember_settings, systemd};
+use super::{Node, systemd};
 use crate::{
     config::{Addresses, Fsync, Peers},
     data_dir::identity::Membership,
@@ -341,7 +341,7 @@ impl Node {
             if self.has_unsaved {
                 tokio::time::sleep(disk::RETRY_EVERY).await;
                 let saved = self.directory.write(&self.identity);
-                let saved = saved.and_then(|()| remember_settings(&self.config));
+                let saved = saved.and_then(|()| self.config.lasting.write(&self.config.data_dir));
                 self.has_unsaved = saved.is_err_and(|it| it.lacks_space());
             } else {
                 consensus.membership_changed().await;

@@ -39,7 +39,7 @@ pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>)
         ("token-file", config.token_file.is_some()),
         (
             "tls-min-version",
-            config.lasting.tls_min_version.is_some() && config.tls_cert.is_none(),
+            config.lasting.options.tls_min_version.is_some() && config.tls_cert.is_none(),
         ),
     ] {
         if is_given {

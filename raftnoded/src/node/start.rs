@@ -123,7 +123,7 @@ impl Node {
 
     /// Creates the hub for the events after the entry `applied`.
     fn new_hub(&self, memory: &MemorySpace, applied: u64) -> Hub {
-        let max_value_bytes = self.config.max_value_bytes.0 as usize;
+        let max_value_bytes = self.service.bounds().max_value_bytes;
         let messages = memory.pools().for_messages(max_value_bytes);
         let history_bytes = self.config.watch_history.0 as usize;
 

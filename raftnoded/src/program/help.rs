@@ -14,7 +14,7 @@ const TEMPLATE: &str = "{about}\n\n{before-help}{usage-heading} {usage}\n\n{all-
 
 /// All settings by task.
 const GROUPS: &[(&str, &str)] = &[
-    ("Member options", "name data_dir store config"),
+    ("Member options", "name data_dir store config forget"),
     (
         "Network options",
         "listen advertise peer_listen peer_advertise http_listen health_listen redis_listen redis_databases cors",

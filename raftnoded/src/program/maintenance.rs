@@ -30,7 +30,7 @@ use super::{
     survivors::{self, Comparison, place},
 };
 use crate::{
-    config::{Config, Options, host_name, invalid, remembered},
+    config::{Config, Options, host_name, invalid, remembered::Remembered},
     data_dir::{identity::OwnAddresses, open::check_store},
 };
 
@@ -232,17 +232,14 @@ fn store_settings(
     config: &Config,
     authority: Option<&AuthorityFile>,
 ) -> Result<(), Failure> {
-    let lasting = remembered::lasting(given);
+    let lasting = Remembered::of_flags(given);
     let addresses = has_address(given).then(|| config.addresses());
     remember(data_dir, addresses, &lasting, authority)
 }
 
-/// Adds the addresses and settings that a start of the survivor would have used. A start with flags uses no stored
-/// settings.
+/// Adds the addresses and settings that a start of the survivor would have used.
 fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> Options {
-    // A damaged file must not prevent a recovery.
-    let stored = remembered::read(&config.data_dir).unwrap_or_default();
-    let mut all = given.clone().or(stored);
+    let mut all = given.clone().or(config.lasting.options.clone());
     if let Some(last) = last.filter(|_| !has_address(&all)) {
         (all.listen, all.advertise) = (Some(last.listen), last.advertise);
         (all.peer_listen, all.peer_advertise) = (Some(last.peer_listen), last.peer_advertise);

@@ -16,6 +16,7 @@ mod survivors;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
+    collections::BTreeSet,
     io::Write,
     os::unix::process::CommandExt,
     panic,
@@ -24,7 +25,9 @@ use std::{
     time::Duration,
 };
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
+use clap::{
+    CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
+};
 use raftnoded_base::process::{
     failure::{Failure, SETTINGS},
     logging, memory, shell, tasks,
@@ -73,6 +76,10 @@ struct Arguments {
     /// Warnings about words that the user may have meant differently.
     #[arg(skip)]
     warnings: Vec<String>,
+
+    /// The names of the settings on the command line.
+    #[arg(skip)]
+    flags: BTreeSet<String>,
 }
 
 impl Arguments {
@@ -87,6 +94,16 @@ impl Arguments {
         let mut arguments = Self::from_arg_matches(&matches)?;
         arguments.warnings = help::single_dash_warnings(&command, &words);
 
+        let is_flag = |name: &String| {
+            matches.value_source(&name.replace('-', "_")) == Some(ValueSource::CommandLine)
+        };
+        arguments.flags = arguments
+            .options
+            .names()
+            .into_iter()
+            .filter(is_flag)
+            .collect();
+
         let options = &mut arguments.options;
         if matches.contains_id("database") && options.database.is_none() {
             if options.store == Some(Store::Memory) {
@@ -95,6 +112,7 @@ impl Arguments {
                 return Err(command.error(ErrorKind::ArgumentConflict, message));
             }
             options.store = Some(Store::Rocksdb);
+            arguments.flags.insert("store".to_owned());
         }
         Ok(arguments)
     }
@@ -208,16 +226,19 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
         _ => {}
     }
 
-    let config = Config::new(&given).map_err(|failure| match arguments.command {
-        // A subcommand fails with the exit code for wrong settings. Only a member keeps the original code, because
-        // only a member is started again by a service manager.
-        Some(_) => Failure::new(SETTINGS, failure),
-        None => failure,
-    })?;
+    let declared = &given.names() - &arguments.flags;
+    let config =
+        Config::with_declared(&given, &declared).map_err(|failure| match arguments.command {
+            // A subcommand fails with the exit code for wrong settings. Only a member keeps the original code, because
+            // only a member is started again by a service manager.
+            Some(_) => Failure::new(SETTINGS, failure),
+            None => failure,
+        })?;
 
     // `init`, `restore` and `recover` create a cluster of one, so they reject settings that name other members.
-    if !matches!(arguments.command, None | Some(Command::Config(_))) {
-        maintenance::check(&config)?;
+    match arguments.command {
+        None | Some(Command::Config(_)) => config.lasting.check_omitted(&given)?,
+        Some(_) => maintenance::check(&config)?,
     }
 
     match arguments.command {

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use common::types::Grant;
-
 use super::{
     commands::{Plan, integer},
     reply::Reply,
@@ -15,38 +13,33 @@ const COUNT: usize = 16;
 /// The databases of one user.
 #[derive(Clone)]
 pub(crate) struct Databases {
-    /// The namespaces of `--redis-databases`.
-    numbered: Arc<[String]>,
-    /// It replaces the first of them.
-    home: Option<String>,
+    /// The namespaces of the first databases of the cluster.
+    of_cluster: Arc<[String]>,
+    /// They replace the first of those.
+    of_user: Arc<[String]>,
 }
 
 impl Databases {
-    pub(crate) fn new(numbered: &[String]) -> Self {
+    /// Returns those of a cluster.
+    pub(crate) fn new(names: Vec<String>) -> Self {
         Self {
-            numbered: numbered.into(),
-            home: None,
+            of_cluster: names.into(),
+            of_user: Arc::default(),
         }
     }
 
-    /// Returns those of a user. Its database 0 is the first namespace in its grants.
-    pub(crate) fn of_user(&self, grants: &[Grant]) -> Self {
-        let home = grants.iter().find_map(|grant| match grant {
-            Grant::Read(scope) | Grant::Write(scope) => scope.namespace().map(str::to_owned),
-            _ => None,
-        });
+    /// Returns those of a user who has databases of its own.
+    pub(crate) fn of_user(self, names: &[String]) -> Self {
         Self {
-            numbered: Arc::clone(&self.numbered),
-            home,
+            of_user: names.into(),
+            ..self
         }
     }
 
     /// Returns the namespace with a number.
     pub(crate) fn name(&self, number: usize) -> String {
-        let home = self.home.as_ref().filter(|_| number == 0);
-        home.or(self.numbered.get(number))
-            .cloned()
-            .unwrap_or_else(|| number.to_string())
+        let listed = self.of_user.get(number).or(self.of_cluster.get(number));
+        listed.cloned().unwrap_or_else(|| number.to_string())
     }
 
     /// Returns the namespaces with the numbers that clients know.
@@ -56,7 +49,8 @@ impl Databases {
 
     /// Returns the number of a namespace, if it has one.
     pub(crate) fn number_of(&self, namespace: &str) -> Option<usize> {
-        let mut numbers = (0..self.numbered.len().max(1)).chain(namespace.parse().ok());
+        let listed = self.of_cluster.len().max(self.of_user.len());
+        let mut numbers = (0..listed).chain(namespace.parse().ok());
         numbers.find(|number| self.name(*number) == namespace)
     }
 

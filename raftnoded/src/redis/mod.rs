@@ -9,7 +9,7 @@
 //!
 //! # Caveats
 //!
-//! - A database is a namespace: `--redis-databases` names the first ones.
+//! - A database is a namespace: the user and the cluster name the first ones.
 //! - A hash is a JSON object of strings, which HTTP and `raftctl` read and write, unless it is large.
 
 pub(crate) mod commands;

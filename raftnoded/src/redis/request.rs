@@ -53,6 +53,11 @@ impl Parser {
         }
     }
 
+    /// Rejects requests with more than `max_bytes` from now on.
+    pub(crate) fn set_limit(&mut self, max_bytes: usize) {
+        self.max_bytes = max_bytes;
+    }
+
     /// Returns the memory for the request that is incomplete, in bytes.
     pub(crate) fn memory(&self) -> usize {
         self.arguments.capacity() * size_of::<Range<usize>>()

@@ -6,10 +6,13 @@ use bytes::Bytes;
 use common::{
     Error,
     types::{
-        AccessList, Lifetime, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_TTL, NamespaceInfo,
+        AccessList, ClusterSettings, Lifetime, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_TTL,
+        NamespaceInfo,
     },
 };
-use raftnoded_base::limits::{FIELDS_ALLOWANCE, MAX_LIST_BYTES, Scale, max_request, max_run};
+use raftnoded_base::limits::{
+    FIELDS_ALLOWANCE, LARGEST_VALUE, MAX_LIST_BYTES, Scale, max_request, max_run,
+};
 use raftnoded_state::state_machine::KeyRange;
 
 /// The size of an operation in a transaction in addition to its key and value.
@@ -24,10 +27,13 @@ const MIN_TTL: Duration = Duration::from_millis(1);
 /// The maximum size of a user or token in a list without its grants.
 const ACCESS_BYTES: usize = 200;
 
+/// The maximum number of Redis databases that a cluster or a user can name.
+const MAX_DATABASES: usize = 256;
+
 /// The limits of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// The maximum size of a value: `--max-value-bytes`.
+    /// The maximum size of a value, which is a setting of the cluster.
     pub max_value_bytes: usize,
     /// The maximum number of client connections: `--max-connections`.
     pub max_connections: usize,
@@ -38,6 +44,14 @@ pub struct Bounds {
 }
 
 impl Bounds {
+    /// Returns limits that refuse no request which the settings of any cluster allow.
+    pub(crate) fn widest(self) -> Self {
+        Self {
+            max_value_bytes: LARGEST_VALUE,
+            ..self
+        }
+    }
+
     /// Returns the maximum size of a request, unless it is a run.
     pub fn max_request_bytes(&self) -> usize {
         max_request(self.max_value_bytes)
@@ -93,6 +107,23 @@ pub(super) fn fields_size<'a>(fields: impl IntoIterator<Item = (&'a Bytes, &'a B
         .flat_map(|(name, value)| [name.len(), value.len()]);
     let (total, largest) = sizes.fold((0, 0), |(total, largest), it| (total + it, it.max(largest)));
     largest.max(total.saturating_sub(FIELDS_ALLOWANCE))
+}
+
+/// Checks the namespaces of Redis databases.
+pub(super) fn check_databases(names: &[String]) -> Result<(), Error> {
+    check_count("a list", names.len(), MAX_DATABASES, "databases")?;
+    names.iter().try_for_each(|name| check_name(name))
+}
+
+/// Checks the values of settings of the cluster.
+pub(crate) fn check_cluster_settings(settings: &ClusterSettings) -> Result<(), Error> {
+    let bytes = settings.max_value_bytes();
+    if !(1..=LARGEST_VALUE as u64).contains(&bytes) {
+        return Err(invalid(format!(
+            "the maximum size of a value must be between 1 and {LARGEST_VALUE} bytes, not {bytes}"
+        )));
+    }
+    check_databases(&settings.redis_databases())
 }
 
 /// Checks the name of a namespace. A name that starts with punctuation or ends with a space would be

@@ -62,6 +62,7 @@ pub(crate) use census::Other;
 pub(crate) use context::sender::{Caller, Identity, Protocol};
 pub use context::{call::Call, lifecycle::Stage, node::LocalNode, replica::Replica};
 pub(crate) use fitness::{Dismissal, Fitness, Stay, Unfit};
+pub(crate) use limits::check_cluster_settings;
 pub use limits::{Bounds, check_name};
 pub(crate) use member::joined::Joined;
 pub use member::service::Service;

@@ -149,12 +149,19 @@ impl Member {
     /// Removes all arguments except name, addresses and data directory from the next start on.
     pub(crate) fn forget_settings(&mut self) {
         self.settings.clear();
+        self.forget_earlier_starts();
+    }
+
+    /// Keeps a removed flag from outlasting the next start. Released programs have no `--forget`.
+    fn forget_earlier_starts(&self) {
+        let _ = fs::remove_file(self.data().join("settings.toml"));
     }
 
     /// Removes a flag and its value from the next start on.
     pub(crate) fn unset(&mut self, flag: &str) {
         if let Some(at) = self.settings.iter().position(|it| it == flag) {
             self.settings.drain(at..at + 2);
+            self.forget_earlier_starts();
         }
     }
 

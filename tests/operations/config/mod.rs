@@ -5,6 +5,7 @@ mod help;
 mod neighbours;
 mod original;
 mod printed;
+mod restarts;
 
 use std::{
     fs::{self, Permissions},
@@ -419,34 +420,6 @@ async fn the_log_is_json_lines_without_values() {
     );
     assert_eq!(member.events("stopped").len(), 1);
     assert!(!member.stderr().contains("secret"));
-}
-
-#[tokio::test]
-async fn a_start_without_settings_uses_those_of_the_last_one() {
-    let redis = format!("127.0.0.1:{}", free_port());
-    let mut cluster = Cluster::single(&["--redis-listen", &redis]).await;
-    cluster.member(0).kill();
-    let mut bare = daemon();
-    bare.arg("--data-dir").arg(cluster.member(0).data());
-    let bare = bare.stdout(Stdio::null()).stderr(Stdio::null());
-    let bare = Killed(bare.spawn().expect("raftnoded starts"));
-    wait_for("the Redis port is open", async || {
-        std::net::TcpStream::connect(&redis).ok()
-    })
-    .await;
-    drop(bare);
-
-    cluster.member(0).forget_settings();
-    cluster.member(0).start();
-    let warning = wait_for("the warning", async || {
-        let member = &cluster.members()[0];
-        member
-            .events("this start lacks settings of the last one")
-            .pop()
-    })
-    .await;
-    assert_eq!(warning["dropped"], "--redis-listen");
-    assert!(std::net::TcpStream::connect(&redis).is_err());
 }
 
 #[test]

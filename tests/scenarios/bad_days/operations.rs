@@ -249,6 +249,8 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (AddItems { namespace: shop(), key: bloom.clone(), items: vec!["m".into()], filter: filter.clone(), condition: None }.into(), true),
         (LoadFilter { namespace: shop(), key: bloom, filter, blocks: Vec::new(), lifetime: Lifetime::Keep, condition: None }.into(), true),
         (Command::ChangeAccess(role.into()), false),
+        (SetUser { name: "bad-days".to_owned(), grants: Vec::new(), mode: GrantMode::Add, databases: vec![shop()] }.into(), false),
+        (SetClusterSettings::default().into(), false),
         (Command::RaiseLevel(1), false),
         (Command::Undo(Undo { namespace: shop(), target: WatchTarget::Key(text.clone()).into(), revision: None }), true),
         (Command::Revert(Revert { namespace: shop(), target: WatchTarget::Prefix("a:s".into()).into(), changes, unchanged_since: None }), true),

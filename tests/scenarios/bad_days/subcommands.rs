@@ -14,13 +14,13 @@ const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, 
     ns ls, ns describe, status, health, members ls, user ls, role ls, token ls, ca show, login, logout, context ls, \
     context use, context rm, whoami, leader show, upgrade status, snapshot save, snapshot verify, \
     backup schedule ls, backup ls, backup verify, slow, clients, debug bundle, completion, version, diff, \
-    groups, members compare";
+    groups, members compare, settings show";
 
 /// The subcommands with one change, after which no request can be refused. So is each action of `tui`.
 const ONE_CHANGE: &str = "put, touch, incr, hll add, hll merge, bloom create, edit, history purge, txn, lease grant, \
     lease keepalive, lease revoke, ns delete, tui, members add, members invite, members remove, members promote, \
     members demote, members replace, members update, user rm, role rm, token new, token rm, leader transfer, \
-    upgrade finish, backup accept-loss";
+    upgrade finish, backup accept-loss, settings set";
 
 /// The subcommands that print a result for each member.
 const EACH_MEMBER: &str = "log-level, snapshot trigger";

@@ -581,6 +581,11 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
             namespace: "own".to_owned(), kind: TopicKind::Channel, names: None })),
         row!("list users", Admin, read ListAccess),
         row!("change users", Admin, write ChangeAccess::Remove(Grantee::User("nobody".to_owned()))),
+        row!("list the databases of users", Admin, read ListUserDatabases),
+        row!("change the databases of a user", Admin, write SetUser {
+            name: "nobody".to_owned(), grants: Vec::new(), mode: GrantMode::Add, databases: Vec::new() }),
+        row!("show the settings", Monitor, read GetClusterSettings),
+        row!("change the settings", Admin, write SetClusterSettings::default()),
         ("create a token for etcd", Need::Admin, |it| Box::pin(async move {
             let token = CreateToken { hash: [0; 32], user: Some("nobody".to_owned()), label: String::new(), ttl: None };
             let command = protocol::Command::CreateEtcdToken(protocol::etcd::CreateToken { token, namespace: "own".to_owned() });

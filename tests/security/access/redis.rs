@@ -1,4 +1,4 @@
-//! The rights of scripts and subscribers.
+//! The rights of scripts and subscribers, and the databases of users.
 
 use common::transport::{Credentials, Socket, connect};
 use tokio::{
@@ -63,6 +63,27 @@ async fn scan_and_msetnx_in_a_transaction_need_only_the_grants_of_their_keys() {
         let replies = ada.redis(&["SELECT own", "MULTI", command, "EXEC"]).await;
         assert!(replies.contains(expected), "{command}: {replies}");
     }
+}
+
+#[tokio::test]
+async fn commands_and_scripts_use_the_databases_of_their_user() {
+    let cluster = start().await;
+    let follower = cluster.follower().await;
+    let ada = user(&cluster, "ada", &["script", "write:own", "write:other"]);
+    let arguments = ["user", "set", "ada", "--databases", "other,own"];
+    assert_eq!(cluster.raftctl(follower).run(&arguments).code, 0);
+    cluster.synced(follower).await;
+
+    let mut ada = Connections::open(cluster.address(follower), &ada).await;
+    let replies = ada.redis(&[
+        "INCR visits",
+        "EVAL redis.call('SELECT','1')return(redis.call('INCRBY','visits',5)) 0",
+        "SELECT 1",
+        "INCR visits",
+        "SELECT other",
+        "INCR visits",
+    ]);
+    assert_eq!(replies.await, ":1\r\n:5\r\n+OK\r\n:6\r\n+OK\r\n:2\r\n");
 }
 
 #[tokio::test]

@@ -166,7 +166,7 @@ codes! {
         /// The members have different certificate authorities.
         CaDiffers = "ca_differs", Problem,
             "give all the new tls/ca.key, and restart them one by one";
-        /// A security setting has no effect.
+        /// A setting has no effect.
         SettingIgnored = "setting_ignored", Notice, "remove the setting";
         /// A certificate has expired.
         CertificateExpired = "certificate_expired", Problem,

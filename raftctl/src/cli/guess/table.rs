@@ -20,6 +20,7 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("ca", "ca show"),
     ("context|contexts", "context ls"),
     ("config get-contexts", "context ls"),
+    ("settings", "settings show"),
     ("upgrade", "upgrade status"),
     ("backup|backups", "backup schedule ls"),
     ("backup schedule|schedules|status", "backup schedule ls"),

@@ -28,7 +28,7 @@ impl SettingsArgs {
         let default = DEFAULT_MAX_VALUE_BYTES as u64;
         if matches!(self.max_value, Some(Change::Set(bytes)) if bytes > default) {
             output.remark(format!(
-                "a value above {} also needs a larger --max-value-bytes on each member",
+                "a value above {} also needs a larger --max-value-bytes in `raftctl settings set`",
                 size(default)
             ));
         }

@@ -33,7 +33,7 @@ pub const LARGEST_VALUE: usize = 32 * MIB;
 /// The default of `--watch-history`.
 pub const DEFAULT_WATCH_HISTORY: u64 = 16 << 20;
 
-/// The default of `--log-segment`. Half of a segment must hold a value, so this works with each `--max-value-bytes`.
+/// The default of `--log-segment`. A segment of this size has room for the largest value.
 pub const DEFAULT_LOG_SEGMENT: u64 = 2 * LARGEST_VALUE as u64;
 
 // Scale

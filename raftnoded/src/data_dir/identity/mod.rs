@@ -3,7 +3,7 @@
 //! ```text
 //! LOCK            locked (flock) by the process that uses the directory
 //! identity.toml   name, store, cluster and ids, with a checksum
-//! settings.toml   the settings of the last start
+//! settings.toml   the settings of earlier starts
 //! tls/            the keys of a member of a closed cluster, see [`keys`](raftnoded_base::tls)
 //! wal/            the Raft log
 //! snapshot/       the state of the memory store, and snapshots being received

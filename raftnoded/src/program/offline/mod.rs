@@ -91,7 +91,7 @@ use raftnoded_state::state_machine::{
 };
 
 use crate::{
-    config::{Options, Store, remembered},
+    config::{Store, remembered::Remembered},
     data_dir::{
         compat,
         identity::{DRAFT, DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses},
@@ -395,11 +395,11 @@ fn check_memory(backup: Summary, limit: u64, source: &Source) -> Result<(), Fail
 pub(crate) fn remember(
     data_dir: &Path,
     addresses: Option<OwnAddresses>,
-    lasting: &Options,
+    lasting: &Remembered,
     authority: Option<&AuthorityFile>,
 ) -> Result<(), Failure> {
     let directory = DataDirectory::open(data_dir)?;
-    remembered::replace(data_dir, lasting)?;
+    lasting.write(data_dir)?;
     if let Some(authority) = authority {
         Keys::store_authority(data_dir, authority)?;
     }

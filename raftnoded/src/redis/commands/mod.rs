@@ -251,6 +251,12 @@ pub(crate) fn find(request: &Request) -> Result<(&'static str, Handler), Reply> 
     look_up(request).map_err(Reply::from)
 }
 
+/// Returns whether a request is a command that only reads keys.
+pub(crate) fn only_reads(request: &Request) -> bool {
+    let row = request.first().and_then(|name| row_of(name));
+    matches!(row, Some((_, _, _, table::Effect::Read, _)))
+}
+
 fn look_up(request: &Request) -> Result<(&'static str, Handler), Unfit> {
     let given = request.first().map_or(&b""[..], |name| name);
     let Some(&(name, arity, handler, ..)) = row_of(given) else {

@@ -7,7 +7,7 @@ use common::{
 };
 use raftnoded_state::state_machine::Stage;
 
-use super::{Scripts, Supervisor, limits::Exceeded, sandbox::Failure};
+use super::{Supervisor, limits::Exceeded, sandbox::Failure};
 use crate::redis::{
     commands::{
         self, Draft, Pattern, Results, Scan, Scripted, Steps, option, type_of, wrong_number,
@@ -26,7 +26,6 @@ const KEY_BYTES: usize = 64;
 pub(super) struct Host<'a, 'b, 'c> {
     pub stage: &'a mut Stage<'b, 'c>,
     pub supervisor: &'a mut dyn Supervisor,
-    pub scripts: &'a Scripts,
     /// The selected database.
     pub namespace: String,
     pub only_reads: bool,
@@ -84,11 +83,7 @@ impl Host<'_, '_, '_> {
 
     /// Returns the namespace with a number or a name.
     pub(super) fn database(&self, argument: &[u8]) -> Result<String, Reply> {
-        let name = self
-            .scripts
-            .databases
-            .of_user(&self.supervisor.grants())
-            .parse(argument)?;
+        let name = self.supervisor.databases().parse(argument)?;
         let checked = self.supervisor.check_name(&name);
         checked.map(|()| name).map_err(|error| Reply::from(&error))
     }

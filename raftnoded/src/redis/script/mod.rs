@@ -29,7 +29,6 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{Script, Step, TextChange},
-    types::Grant,
 };
 use lru::LruCache;
 use parking_lot::Mutex;
@@ -56,7 +55,8 @@ pub(crate) trait Supervisor: Send {
     /// Returns the id of the user. Users share no interpreter.
     fn user(&self) -> u64;
 
-    fn grants(&self) -> Vec<Grant>;
+    /// Returns the databases of the user.
+    fn databases(&self) -> Databases;
 
     /// Returns the memory that the process has left.
     fn free_memory(&self) -> u64;
@@ -89,14 +89,12 @@ pub(crate) trait Supervisor: Send {
 pub(crate) struct Scripts {
     /// The idle interpreters, by user. Whatever a script manages to leave in one reaches no other user.
     sandboxes: Mutex<LruCache<u64, Sandbox>>,
-    pub(crate) databases: Databases,
 }
 
 impl Scripts {
-    pub(crate) fn new(databases: &[String]) -> Arc<Self> {
+    pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             sandboxes: Mutex::new(LruCache::new(SANDBOXES)),
-            databases: Databases::new(databases),
         })
     }
 
@@ -231,7 +229,6 @@ impl Request {
         Host {
             stage,
             supervisor: &mut *self.supervisor,
-            scripts: &self.scripts,
             namespace: script.namespace.clone(),
             only_reads,
         }

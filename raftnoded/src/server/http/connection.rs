@@ -201,7 +201,9 @@ impl Server {
         // A connection beyond the limit gets only the paths for monitoring.
         let allowed = allowed.and_then(|()| {
             match capacity == Capacity::Exceeded && !ALWAYS_SERVED.contains(&request.uri().path()) {
-                true => Err(Problem::too_many_connections(self.gateway.service.bounds())),
+                true => Err(Problem::too_many_connections(
+                    &self.gateway.service.bounds(),
+                )),
                 false => Ok(()),
             }
         });

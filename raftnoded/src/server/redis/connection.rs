@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     redis::{
+        commands::only_reads,
         reply::Reply,
         request::{Malformed, Parser, Request},
     },
@@ -98,6 +99,7 @@ impl<'a> Connection<'a> {
         let mut shedding = Shedding::new(self.context.service());
 
         loop {
+            parser.set_limit(self.follow_limits());
             let parsed = Parsed::take(&mut parser, &mut self.context.link.input);
             let may_have_more = parsed.is_full();
 
@@ -154,6 +156,18 @@ impl<'a> Connection<'a> {
             if !continues || (is_stranger && Instant::now() >= login_deadline) {
                 return Ok(());
             }
+        }
+    }
+
+    /// Gives the session the current limits of the cluster. Returns the maximum size of a command.
+    fn follow_limits(&mut self) -> usize {
+        let settings = self.context.service().settings();
+        let (are_known, bounds) = (settings.are_known(), settings.bounds());
+        self.context.session.bounds = bounds;
+
+        match are_known {
+            true => bounds.max_run_bytes(),
+            false => bounds.widest().max_run_bytes(),
         }
     }
 
@@ -228,6 +242,11 @@ impl<'a> Connection<'a> {
             && let Some(reply) = self.login.check(context, &mut request, batch).await?
         {
             return Ok(Some(Pending::Ready(reply)));
+        }
+
+        if !context.session.has_databases && commands::needs_database(&request) {
+            // Boxed to keep the connection's future small.
+            Box::pin(context.await_databases(only_reads(&request))).await?;
         }
 
         let unbatched = match commands::plan(&mut context.session, request) {

@@ -142,6 +142,24 @@ impl<'a> Context<'a> {
         self.attend(in_contact).await?.map_err(dismissed)
     }
 
+    /// Waits until the member knows the settings of the cluster, and gives the connection its databases.
+    ///
+    /// Only a read times out. After a failed SELECT or MULTI, the next commands would do something else.
+    pub(super) async fn await_databases(&mut self, is_read: bool) -> Outcome<()> {
+        let settings = self.service().settings();
+        if is_read {
+            let deadline = Instant::now() + TIMEOUT;
+            self.attend(settings.known_by(deadline.into_std()))
+                .await??;
+        } else {
+            self.attend(settings.known()).await?;
+        }
+
+        self.session.bounds = settings.bounds();
+        self.act_as(self.sender);
+        Ok(())
+    }
+
     /// Returns when a request is no longer worth waiting for, with the reason.
     async fn abandoned(&mut self) -> io::Error {
         let (service, link) = (self.service(), &mut self.link);

@@ -43,6 +43,8 @@ pub(super) struct Session {
     pub(super) subscriptions: Subscriptions,
     pub(super) user: Option<String>,
     pub(super) databases: Databases,
+    /// Whether the member knew the settings of the cluster when it chose the databases.
+    pub(super) has_databases: bool,
     pub(super) sentinel: Arc<Sentinel>,
     pub(super) role: Role,
     transaction: Option<Transaction>,
@@ -75,10 +77,11 @@ pub(super) struct Transaction {
 
 impl Session {
     pub(super) fn new(gateway: &Arc<Gateway>, sentinel: &Arc<Sentinel>, origin: Origin) -> Self {
-        let databases = gateway.service.scripts().databases.clone();
+        let has_databases = gateway.service.settings().are_known();
+        let databases = gateway.service.settings().databases();
         Self {
             gateway: Arc::clone(gateway),
-            bounds: *gateway.service.bounds(),
+            bounds: gateway.service.bounds(),
             origin,
             settings: Settings {
                 version: Version::Two,
@@ -90,6 +93,7 @@ impl Session {
             closing: false,
             user: None,
             databases,
+            has_databases,
             sentinel: Arc::clone(sentinel),
             watched: Watched::default(),
             subscriptions: Subscriptions::default(),
@@ -98,12 +102,13 @@ impl Session {
         }
     }
 
-    /// Notes the user of the connection.
+    /// Notes the user of the connection, and chooses its databases. They stay until the next login.
     pub(super) fn log_in(&mut self, account: Option<&Account>) {
         let is_first = self.settings.namespace == self.databases.name(0);
-        self.databases = self
-            .databases
-            .of_user(account.map_or(&[], |account| &account.grants));
+        let settings = self.gateway.service.settings();
+        let own = account.map_or(&[][..], |account| &account.databases);
+        self.has_databases = settings.are_known();
+        self.databases = settings.databases().of_user(own);
         self.user = account.map(|account| account.name.clone());
         if is_first {
             self.settings.namespace = self.databases.name(0);

@@ -131,6 +131,7 @@ pub(super) async fn serve(
 
     // Welcome the client. Both sides then use the newest protocol that they share.
     let protocol = hello.protocol.min(LATEST_PROTOCOL);
+    let outgrown = service.settings().outgrown();
     let frame = service.bounds().max_run_bytes();
     let mut limits = Limits {
         requests: service.bounds().max_in_flight,
@@ -156,7 +157,11 @@ pub(super) async fn serve(
 
             let connection = reframe(connection, frame);
             // A data response has its errors inside, so its message is always `Ok`.
-            serve_requests(connection, limits, stopping, answer, Ok).await
+            let serving = serve_requests(connection, limits, stopping, answer, Ok);
+
+            // A client learns the limit only from the welcome. So make it connect again when the limit grows.
+            let served = outgrown.run_until_cancelled(serving).await;
+            served.unwrap_or(Ok(()))
         }
         Wanted::Control => {
             // Control replies reserve no memory, so limit their number instead.

@@ -76,6 +76,11 @@ impl Permit {
         self.0.is_none() || self.author().is_admin
     }
 
+    /// Returns the namespaces of the user's own Redis databases.
+    pub(crate) fn databases(&self) -> &[String] {
+        self.0.as_ref().map_or(&[], |account| &account.databases)
+    }
+
     /// Returns the etcd namespace that the token names.
     pub(crate) fn etcd(&self) -> Option<&str> {
         self.0.as_ref()?.etcd.as_deref()

@@ -5,6 +5,7 @@ pub(super) mod lifecycle;
 pub(super) mod node;
 pub(super) mod replica;
 pub(super) mod sender;
+pub(super) mod settings;
 
 use common::Error;
 

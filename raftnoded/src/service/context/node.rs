@@ -38,6 +38,6 @@ pub struct LocalNode {
     pub disk: Arc<Disk>,
     /// The feature level that its data directory requires.
     pub required: Arc<dyn RequiredLevel>,
-    /// The limits of requests.
+    /// The limits of requests at the start. The settings of the cluster may change the size of a value.
     pub bounds: Bounds,
 }

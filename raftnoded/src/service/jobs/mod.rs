@@ -5,3 +5,4 @@ mod histories;
 pub(super) mod large_changes;
 pub(super) mod pools;
 pub(super) mod quota;
+pub(super) mod settings;

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use crate::service::{
     budget::Budget,
-    context::{node::LocalNode, replica::Replica},
+    context::{replica::Replica, settings::Settings},
 };
 
 /// How often the pools follow the size of the data.
@@ -12,19 +12,19 @@ const RESIZE_EVERY: Duration = Duration::from_millis(100);
 
 /// Keeps the sizes of the pools up to date.
 pub(crate) struct PoolResizer {
-    node: Arc<LocalNode>,
+    settings: Arc<Settings>,
     replica: Arc<Replica>,
     budget: Arc<Budget>,
 }
 
 impl PoolResizer {
     pub(crate) fn new(
-        node: &Arc<LocalNode>,
+        settings: &Arc<Settings>,
         replica: &Arc<Replica>,
         budget: &Arc<Budget>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            node: Arc::clone(node),
+            settings: Arc::clone(settings),
             replica: Arc::clone(replica),
             budget: Arc::clone(budget),
         })
@@ -34,7 +34,7 @@ impl PoolResizer {
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let pools = self.replica.consensus.free_space().memory().current_pools();
-            let messages = pools.for_messages(self.node.bounds.max_value_bytes);
+            let messages = pools.for_messages(self.settings.bounds().max_value_bytes);
 
             self.replica.hub.channels().resize(messages);
             self.budget.resize(pools).await;

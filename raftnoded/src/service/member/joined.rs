@@ -38,7 +38,7 @@ use crate::service::{
     fitness::Fitness,
     jobs::{
         cache_reports::CacheReporter, large_changes::LargeChangeRunner, pools::PoolResizer,
-        quota::UsageMeter,
+        quota::UsageMeter, settings::SettingsExchange,
     },
     requests::{
         cache_reads::CacheReads,
@@ -71,6 +71,7 @@ pub(crate) struct Joined {
     large_change_runner: Arc<LargeChangeRunner>,
     cache_reporter: Arc<CacheReporter>,
     usage_meter: Arc<UsageMeter>,
+    settings_exchange: Arc<SettingsExchange>,
 }
 
 /// The parts that serve etcd clients.
@@ -106,6 +107,7 @@ impl Joined {
         let LocalParts {
             node,
             lifecycle,
+            settings,
             budget,
             statistics,
             census,
@@ -124,9 +126,10 @@ impl Joined {
         // Create the path of a write. Reads share two of its parts: the use of caches, and the large changes.
         let cache_reads = CacheReads::new(&replica);
         let large_changes = LargeChanges::new(lifecycle, &replica);
-        let rehearsals = Rehearsals::new(node, &replica, &local.scripts, &permits, &cache_reads);
+        let rehearsals =
+            Rehearsals::new(settings, &replica, &local.scripts, &permits, &cache_reads);
         let writes = Writes::new(
-            node,
+            settings,
             lifecycle,
             &replica,
             budget,
@@ -172,10 +175,11 @@ impl Joined {
 
         // Create the other background jobs. `fitness` is a local part, but its job starts with these.
         let fitness = Arc::clone(fitness);
-        let pool_resizer = PoolResizer::new(node, &replica, budget);
+        let pool_resizer = PoolResizer::new(settings, &replica, budget);
         let large_change_runner = LargeChangeRunner::new(&replica, &large_changes);
         let cache_reporter = CacheReporter::new(&cache_reads, &writes);
         let usage_meter = UsageMeter::new(&replica, &local.usage);
+        let settings_exchange = SettingsExchange::new(node, &replica, settings, &catch_up, &writes);
 
         Self {
             replica,
@@ -192,6 +196,7 @@ impl Joined {
             large_change_runner,
             cache_reporter,
             usage_meter,
+            settings_exchange,
         }
     }
 
@@ -210,6 +215,7 @@ impl Joined {
             restarting("checking backups", &self.backups.monitor, Monitor::run),
             restarting("uploading the log", &self.backups.shipping, Shipping::run),
             restarting("quotas", &self.usage_meter, UsageMeter::run),
+            restarting("settings", &self.settings_exchange, SettingsExchange::run),
         ]
     }
 

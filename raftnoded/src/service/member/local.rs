@@ -12,7 +12,7 @@ use crate::{
         backup::{losses::Losses, shipping::Progress, storages::Unreachable},
         budget::{Account, Budget},
         census::Census,
-        context::{lifecycle::Lifecycle, node::LocalNode},
+        context::{lifecycle::Lifecycle, node::LocalNode, settings::Settings},
         fitness::Fitness,
         jobs::quota::LatestUsage,
         reports::{
@@ -27,6 +27,7 @@ use crate::{
 pub(crate) struct LocalParts {
     pub(crate) node: Arc<LocalNode>,
     pub(crate) lifecycle: Arc<Lifecycle>,
+    pub(crate) settings: Arc<Settings>,
     pub(crate) budget: Arc<Budget>,
     /// The account of the clients inside this member.
     pub(crate) embedded: Account,
@@ -54,6 +55,7 @@ impl LocalParts {
     pub(super) fn assemble(node: LocalNode) -> Self {
         let node = Arc::new(node);
         let lifecycle = Arc::new(Lifecycle::new(node.name.clone()));
+        let settings = Settings::new(&node, &lifecycle);
 
         // What requests share.
         let pools = Pools::new(memory::available(), node.config.max_memory.0);
@@ -61,7 +63,7 @@ impl LocalParts {
         let embedded = Account::embedded(&budget);
         let statistics = Statistics::new(node.config.slow_request.0);
         let watches = TaskTracker::new();
-        let scripts = Scripts::new(&node.config.redis_databases.0);
+        let scripts = Scripts::new();
         let census = Arc::new(Census::new(&lifecycle, node.keys.as_deref()));
         let fitness = Arc::new(Fitness::new(&lifecycle));
 
@@ -78,7 +80,15 @@ impl LocalParts {
 
         // Reports.
         let clients = Clients::new(&accounts);
-        let problems = Problems::new(&node, &lifecycle, &usage, &unreachable, &losses, &uploads);
+        let problems = Problems::new(
+            &node,
+            &lifecycle,
+            &settings,
+            &usage,
+            &unreachable,
+            &losses,
+            &uploads,
+        );
         let status = StatusReport::new(&node, &lifecycle, &budget, &fitness, &census, &problems);
         let metrics = MetricsReport::new(
             &node,
@@ -97,6 +107,7 @@ impl LocalParts {
         Self {
             node,
             lifecycle,
+            settings,
             budget,
             embedded,
             statistics,

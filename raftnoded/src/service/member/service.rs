@@ -33,7 +33,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{joined::Joined, local::LocalParts};
 use crate::{
-    redis::{expiry::Calendar, script::Scripts},
+    redis::expiry::Calendar,
     service::{
         access::{accounts::Accounts, need::Need, permit::Permit},
         budget::{Account, Budget, Purpose, Reserved},
@@ -44,6 +44,7 @@ use crate::{
             node::LocalNode,
             replica::Replica,
             sender::{Caller, Identity, Protocol},
+            settings::Settings,
         },
         etcd::{cluster::MemberState, leases::Leases, revisions::Header, watches::Watches},
         fitness::Fitness,
@@ -125,7 +126,11 @@ impl Service {
 
     /// Like [`joined_for`](Self::joined_for), with the limits of a command.
     pub(in crate::service) fn joined_for_write(&self, command: &Command) -> Result<&Joined, Error> {
-        self.joined_for(|| rules::of_command(command).limits(self.bounds()).map(drop))
+        self.joined_for(|| {
+            rules::of_command(command)
+                .limits(&self.bounds().widest())
+                .map(drop)
+        })
     }
 
     /// Like [`joined_for`](Self::joined_for), for a request without limits.
@@ -165,8 +170,13 @@ impl Service {
     }
 
     /// Returns the limits of this member.
-    pub fn bounds(&self) -> &Bounds {
-        &self.local.node.bounds
+    pub fn bounds(&self) -> Bounds {
+        self.local.settings.bounds()
+    }
+
+    /// Returns the settings of the cluster.
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.local.settings
     }
 
     /// Returns the resources that all requests share.
@@ -188,11 +198,6 @@ impl Service {
 
     pub(crate) fn census(&self) -> &Arc<Census> {
         &self.local.census
-    }
-
-    /// Returns the state that the scripts on this member share.
-    pub(crate) fn scripts(&self) -> &Scripts {
-        &self.local.scripts
     }
 
     pub(crate) fn large_changes(&self) -> Option<&LargeChanges> {

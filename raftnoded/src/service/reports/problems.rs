@@ -11,7 +11,7 @@ use raftnoded_base::process::{connections::Places, disk::Level, tasks};
 
 use crate::service::{
     backup::{losses::Losses, schedules, shipping::Progress, storages::Unreachable},
-    context::{lifecycle::Lifecycle, node::LocalNode},
+    context::{lifecycle::Lifecycle, node::LocalNode, settings::Settings},
     jobs::quota::LatestUsage,
 };
 
@@ -22,6 +22,7 @@ const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Problems {
     node: Arc<LocalNode>,
     lifecycle: Arc<Lifecycle>,
+    settings: Arc<Settings>,
     usage: Arc<LatestUsage>,
     unreachable: Arc<Unreachable>,
     losses: Arc<Losses>,
@@ -34,6 +35,7 @@ impl Problems {
     pub(crate) fn new(
         node: &Arc<LocalNode>,
         lifecycle: &Arc<Lifecycle>,
+        settings: &Arc<Settings>,
         usage: &Arc<LatestUsage>,
         unreachable: &Arc<Unreachable>,
         losses: &Arc<Losses>,
@@ -42,6 +44,7 @@ impl Problems {
         Arc::new(Self {
             node: Arc::clone(node),
             lifecycle: Arc::clone(lifecycle),
+            settings: Arc::clone(settings),
             usage: Arc::clone(usage),
             unreachable: Arc::clone(unreachable),
             losses: Arc::clone(losses),
@@ -84,6 +87,7 @@ impl Problems {
             problems.extend(keys.problems());
         }
         problems.extend_from_slice(&self.node.ignored_settings);
+        problems.extend(self.settings.problems());
         problems.extend(tasks::problem());
         if self.ports.lock().iter().any(Places::is_full) {
             let limit = self.node.bounds.max_connections;

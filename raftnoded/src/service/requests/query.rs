@@ -225,6 +225,12 @@ impl Read for Query {
                 check_access(&list)?;
                 QueryReply::Access(list)
             }
+            Query::UserDatabases(_) => {
+                QueryReply::UserDatabases(state_machine::user_databases(state)?)
+            }
+            Query::ClusterSettings(_) => {
+                QueryReply::ClusterSettings(state_machine::cluster_settings(state)?)
+            }
             Query::EtcdTenants(_) => {
                 let mut tenants = Tenants {
                     namespaces: state_machine::etcd::namespaces(state)?,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use common::{Error, protocol::Step, types::Grant};
+use common::{Error, protocol::Step};
 use raftnoded_base::process::memory;
 use raftnoded_state::{
     hub::Hub,
@@ -13,6 +13,7 @@ use super::{admission::NetAdmission, cache_reads::CacheReads};
 use crate::{
     redis::{
         commands::Limits,
+        databases::Databases,
         expiry::Calendar,
         script::{Scripts, Supervisor},
     },
@@ -21,7 +22,7 @@ use crate::{
             need::Need,
             permit::{Permit, Permits},
         },
-        context::{node::LocalNode, replica::Replica},
+        context::{replica::Replica, settings::Settings},
         limits::{Bounds, check_name},
         rules,
     },
@@ -30,6 +31,7 @@ use crate::{
 /// Checks the calls of the scripts in one request, and its net effect. It runs on another thread.
 struct Checks {
     bounds: Bounds,
+    settings: Arc<Settings>,
     replica: Arc<Replica>,
     permits: Arc<Permits>,
     cache_reads: Arc<CacheReads>,
@@ -42,8 +44,8 @@ impl Supervisor for Checks {
         self.permit.author().user
     }
 
-    fn grants(&self) -> Vec<Grant> {
-        self.permit.sender().grants
+    fn databases(&self) -> Databases {
+        self.settings.databases().of_user(self.permit.databases())
     }
 
     fn free_memory(&self) -> u64 {
@@ -98,7 +100,7 @@ impl Supervisor for Checks {
 
 /// Creates the interpreters that rehearse requests.
 pub(crate) struct Rehearsals {
-    node: Arc<LocalNode>,
+    settings: Arc<Settings>,
     replica: Arc<Replica>,
     scripts: Arc<Scripts>,
     permits: Arc<Permits>,
@@ -107,14 +109,14 @@ pub(crate) struct Rehearsals {
 
 impl Rehearsals {
     pub(crate) fn new(
-        node: &Arc<LocalNode>,
+        settings: &Arc<Settings>,
         replica: &Arc<Replica>,
         scripts: &Arc<Scripts>,
         permits: &Arc<Permits>,
         cache_reads: &Arc<CacheReads>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            node: Arc::clone(node),
+            settings: Arc::clone(settings),
             replica: Arc::clone(replica),
             scripts: Arc::clone(scripts),
             permits: Arc::clone(permits),
@@ -129,7 +131,8 @@ impl Rehearsals {
         admission: NetAdmission,
     ) -> Box<dyn Interpreter> {
         self.scripts.interpreter(Box::new(Checks {
-            bounds: self.node.bounds,
+            bounds: self.settings.bounds(),
+            settings: Arc::clone(&self.settings),
             replica: Arc::clone(&self.replica),
             permits: Arc::clone(&self.permits),
             cache_reads: Arc::clone(&self.cache_reads),

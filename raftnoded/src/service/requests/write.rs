@@ -35,7 +35,7 @@ use super::{
 use crate::service::{
     access::{audit::AuditLog, need::Need, permit::Permits},
     budget::{Budget, RETRY_AFTER, overloaded},
-    context::{call::Call, lifecycle::Lifecycle, node::LocalNode, replica::Replica},
+    context::{call::Call, lifecycle::Lifecycle, replica::Replica, settings::Settings},
     limits::check_size,
     routing::route::Router,
     rules::{self, Cost, Prerequisite, Shape},
@@ -44,7 +44,7 @@ use crate::service::{
 
 /// Runs writes.
 pub(crate) struct Writes {
-    node: Arc<LocalNode>,
+    settings: Arc<Settings>,
     lifecycle: Arc<Lifecycle>,
     replica: Arc<Replica>,
     budget: Arc<Budget>,
@@ -62,7 +62,7 @@ impl Writes {
         reason = "a part gets each part that it uses"
     )]
     pub(crate) fn new(
-        node: &Arc<LocalNode>,
+        settings: &Arc<Settings>,
         lifecycle: &Arc<Lifecycle>,
         replica: &Arc<Replica>,
         budget: &Arc<Budget>,
@@ -74,7 +74,7 @@ impl Writes {
         large_changes: &Arc<LargeChanges>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            node: Arc::clone(node),
+            settings: Arc::clone(settings),
             lifecycle: Arc::clone(lifecycle),
             replica: Arc::clone(replica),
             budget: Arc::clone(budget),
@@ -90,7 +90,15 @@ impl Writes {
     /// Runs a write on this member, or at the leader. See [`Data::write`](common::protocol::Data::write).
     pub(crate) async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.lifecycle.begin_request()?;
-        rules::of_command(command).limits(&self.node.bounds)?;
+
+        // A member that has just started may not know yet that the cluster allows larger values.
+        let check = |bounds| rules::of_command(command).limits(&bounds);
+        if check(self.settings.bounds()).is_err() {
+            if check(self.settings.bounds().widest()).is_ok() {
+                Box::pin(self.settings.known_by(call.reply_deadline())).await?;
+            }
+            check(self.settings.bounds())?;
+        }
 
         self.router
             .route(
@@ -228,8 +236,8 @@ impl Writes {
         };
 
         Policy {
-            create_namespaces: self.node.config.auto_create_namespaces,
-            max_value_bytes: self.node.bounds.max_value_bytes as u64,
+            create_namespaces: self.settings.creates_namespaces(),
+            max_value_bytes: self.settings.bounds().max_value_bytes as u64,
             room: Some(room),
             scale: consensus.free_space().scale(),
         }
@@ -259,7 +267,7 @@ impl Writes {
 
     /// Rejects a log entry that a member may be unable to store.
     fn check_entry(&self, command: &Command, size: usize) -> Result<(), Error> {
-        let bounds = &self.node.bounds;
+        let bounds = self.settings.bounds();
 
         // A run has a higher limit. Only a large entry pays for asking the shape of its command.
         let mut limit = bounds.max_request_bytes();

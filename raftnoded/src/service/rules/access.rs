@@ -5,8 +5,8 @@ use std::time::Duration;
 use common::{
     Error,
     types::{
-        ChangeAccess, Grant, Grantee, ListAccess, MAX_TTL, MAX_USER_NAME_BYTES, SetGrants, WhoAmI,
-        is_user_name,
+        ChangeAccess, Grant, Grantee, ListAccess, ListUserDatabases, MAX_TTL, MAX_USER_NAME_BYTES,
+        SetGrants, SetUser, WhoAmI, is_user_name,
     },
 };
 use raftnoded_base::limits::MAX_GRANTS;
@@ -15,7 +15,7 @@ use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload,
     QueryRules, Shape,
 };
-use crate::service::limits::{check_count, check_ttl, invalid};
+use crate::service::limits::{check_count, check_databases, check_ttl, invalid};
 
 /// The shortest TTL of a token.
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);
@@ -72,6 +72,31 @@ impl CommandPayload for ChangeAccess {
             Label::write(name, Footprint::Cluster)
         },
     };
+}
+
+impl CommandPayload for SetUser {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| {
+            check_grants(&set.to_grants())?;
+            check_databases(&set.databases).map(|()| 0)
+        },
+        rights: |_, user| user.has(&Grant::Admin),
+        cost: |_, _| Cost::NO_GROWTH,
+        shape: |_| Shape::Plain,
+        prerequisite: |_| None,
+        audit: |set| {
+            let grants: Vec<String> = set.grants.iter().map(Grant::to_string).collect();
+            let (grants, databases) = (grants.join(" "), set.databases.join(","));
+            let text = format!("user {}: {grants}; databases {databases}", set.name);
+            Some(Audit::before("grant", text))
+        },
+        activity: |_| Label::write("grant", Footprint::Cluster),
+    };
+}
+
+impl QueryPayload for ListUserDatabases {
+    const RULES: QueryRules<Self> =
+        QueryRules::of_cluster(|_, user| user.has(&Grant::Admin), |_| Plan::Scan);
 }
 
 impl QueryPayload for ListAccess {

@@ -18,6 +18,7 @@ mod any;
 mod audit;
 mod bloom;
 mod cache;
+mod cluster;
 mod collection;
 pub(super) mod control;
 mod cost;

@@ -93,8 +93,9 @@ pub use apply::upkeep::{
     relief::{Deleted, Holdings, caches_exceed, deleted, holdings, plan_relief},
 };
 pub use commands::access::{
-    Account, access_list, access_revision, account, etcd_tokens, has_token,
+    Account, access_list, access_revision, account, etcd_tokens, has_token, user_databases,
 };
+pub use commands::cluster::cluster_settings;
 pub use commands::collections::{
     group::read::{backlog, read_groups},
     hash::has_large_hashes,

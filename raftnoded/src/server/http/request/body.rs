@@ -1,6 +1,9 @@
 //! The bodies of requests.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     body::{Body, HttpBody},
@@ -15,11 +18,17 @@ use tokio::time::timeout;
 use super::{account, reserve};
 use crate::{
     server::http::{Gateway, error::Problem},
-    service::budget::{ALLOWANCE, Purpose, Reserved},
+    service::{
+        Bounds,
+        budget::{ALLOWANCE, Purpose, Reserved},
+    },
 };
 
 /// The longest pause between two parts of a body.
 const PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a large body waits for a member that starts.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// About how much larger a document of many short items is after parsing.
 const PARSED_GROWTH: usize = 8;
@@ -31,7 +40,8 @@ impl FromRequest<Arc<Gateway>> for Value {
     type Rejection = Problem;
 
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
-        let limit = gateway.service.bounds().max_value_bytes;
+        let size = request.body().size_hint().lower();
+        let limit = limit_for(size, gateway, |bounds| bounds.max_value_bytes).await?;
         let too_large =
             |size| Error::too_large("value", size, limit, Error::MAX_VALUE_SETTING).into();
         let (value, reserved) = read(request, limit, 1, too_large).await?;
@@ -46,12 +56,23 @@ impl FromRequest<Arc<Gateway>> for Document {
     type Rejection = Problem;
 
     async fn from_request(request: Request<Body>, gateway: &Arc<Gateway>) -> Result<Self, Problem> {
-        let limit = gateway.service.bounds().max_request_bytes();
+        let size = request.body().size_hint().lower();
+        let limit = limit_for(size, gateway, Bounds::max_request_bytes).await?;
         let too_large =
             |size| Error::too_large("document", size, limit, Error::MAX_VALUE_SETTING).into();
         let (document, reserved) = read(request, limit, PARSED_GROWTH, too_large).await?;
         Ok(Self(document, reserved))
     }
+}
+
+/// Returns the limit for a body that announces `size`. A member that has just started may not know yet that the cluster
+/// allows larger values, so it waits for that before it refuses one.
+async fn limit_for(size: u64, gateway: &Gateway, of: fn(&Bounds) -> usize) -> Result<usize, Error> {
+    let settings = gateway.service.settings();
+    if size > of(&settings.bounds()) as u64 {
+        settings.known_by(Instant::now() + SETTINGS_TIMEOUT).await?;
+    }
+    Ok(of(&settings.bounds()))
 }
 
 /// Rejects a body, because it would be ignored.

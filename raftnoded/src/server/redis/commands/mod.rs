@@ -15,7 +15,10 @@ use common::{
     types::Comparison,
 };
 
-use super::session::{Session, Transaction};
+use super::{
+    sentinel,
+    session::{Session, Transaction},
+};
 use crate::redis::{
     commands::{
         Awaited, COMMANDS, Draft, Drafted, Handler, OnSession, Pattern, Plan, Scan, find, integer,
@@ -64,6 +67,26 @@ pub(super) enum Unbatched {
     Wait(i64, Option<Duration>),
     Sentinel(Request),
     Role,
+}
+
+/// Returns whether planning a command needs the databases. Probes and the clients of a Sentinel need none, so a member
+/// answers them before it has found a leader.
+pub(super) fn needs_database(request: &Request) -> bool {
+    let is_for_sentinel =
+        |kind: TopicKind| sentinel::are_events(request[1..].iter().map(|name| (kind, name)));
+
+    match find(request) {
+        Ok((_, Handler::Session(command))) => {
+            matches!(
+                command,
+                OnSession::Select | OnSession::Config | OnSession::Multi
+            )
+        }
+        Ok(("subscribe", _)) => !is_for_sentinel(TopicKind::Channel),
+        Ok(("psubscribe", _)) => !is_for_sentinel(TopicKind::Pattern),
+        Ok((name, _)) => name != "info" && !name.ends_with("unsubscribe"),
+        Err(_) => false,
+    }
 }
 
 /// Plans a command. A GET or a SET outside a transaction becomes [`Planned::Steps`].

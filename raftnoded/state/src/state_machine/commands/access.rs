@@ -8,16 +8,18 @@
 //!
 //! - No command is applied after a change of the rights of its author that the check did not see.
 //! - The user of each token exists. A removed user's id is not reused, so nobody inherits its leases.
+//! - From [`Feature::UserDatabases`] on, a user with a grant for keys has its Redis databases in its record.
 
 use common::{
     token::{TokenHash, TokenId},
     types::{
         AccessList, ChangeAccess, CreateToken, Grant, GrantMode, Grantee, GranteeInfo, Rejection,
-        Revision, SetGrants, TokenInfo,
+        Revision, SetGrants, SetUser, TokenInfo, UserDatabases,
     },
 };
 use raftnoded_base::engine::{EngineError, Reader};
 
+use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
 use crate::state_machine::layout::time;
@@ -36,6 +38,8 @@ pub struct Account {
     pub name: String,
     /// Its grants, with those of its roles.
     pub grants: Vec<Grant>,
+    /// The namespaces of its first Redis databases.
+    pub databases: Vec<String>,
     /// When the token expires, by the [TTL time](crate::state_machine::ttl_time).
     pub ends: Option<u64>,
     /// The namespace of its etcd requests, if the token names one.
@@ -64,11 +68,13 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
     let user: GranteeRecord = record::find(reader, key)?
         .ok_or_else(|| record::corrupt(key, "it has tokens and is missing"))?;
     let grants = with_roles(reader, user.grants)?;
+    let databases = user.databases.or_else(|| default_databases(&grants));
     Ok(Some(Account {
         token,
         user: user.id,
         name,
         grants,
+        databases: databases.unwrap_or_default(),
         ends,
         etcd,
         access: access_revision(reader)?,
@@ -119,7 +125,7 @@ pub fn access_list(reader: &dyn Reader, clock: u64) -> Result<AccessList, Engine
         };
 
         // Users and roles have the same kind of record.
-        let GranteeRecord { id, grants } = record::decode(key, &bytes)?;
+        let GranteeRecord { id, grants, .. } = record::decode(key, &bytes)?;
         list.grantees.push(GranteeInfo {
             grantee,
             id,
@@ -128,6 +134,49 @@ pub fn access_list(reader: &dyn Reader, clock: u64) -> Result<AccessList, Engine
     }
 
     Ok(list)
+}
+
+/// Returns the Redis databases of all users.
+pub fn user_databases(reader: &dyn Reader) -> Result<UserDatabases, EngineError> {
+    let mut all = UserDatabases::new();
+    for (name, user) in users(reader)? {
+        let databases = match user.databases {
+            Some(stored) => stored,
+            None => default_databases(&with_roles(reader, user.grants)?).unwrap_or_default(),
+        };
+        all.insert(name, databases);
+    }
+    Ok(all)
+}
+
+/// Returns the Redis databases that follow from grants: database 0 is the first namespace that they name.
+///
+/// Returns `None` if the grants reach no key. Such a user has no data that a later grant could move.
+fn default_databases(grants: &[Grant]) -> Option<Vec<String>> {
+    let mut reaches_keys = grants.contains(&Grant::Admin);
+    for grant in grants.iter().filter(|grant| **grant != Grant::script()) {
+        if let Grant::Read(scope) | Grant::Write(scope) = grant {
+            if let Some(name) = scope.namespace() {
+                return Some(vec![name.to_owned()]);
+            }
+            reaches_keys = true;
+        }
+    }
+    reaches_keys.then(Vec::new)
+}
+
+/// Returns all users with their names.
+fn users(reader: &dyn Reader) -> Result<Vec<(String, GranteeRecord)>, EngineError> {
+    let all = record::read_all(reader, keys::all(keys::USER), |key, stored| {
+        let Key::User(name) = key else {
+            return Err(record::corrupt(key, "it is among the users"));
+        };
+        Ok((
+            name.to_owned(),
+            record::decode::<GranteeRecord>(key, stored)?,
+        ))
+    });
+    all.collect()
 }
 
 /// Returns the tokens that name an etcd namespace, each with that name.
@@ -166,7 +215,7 @@ fn not_found(what: impl std::fmt::Display) -> StoreError {
 
 pub(crate) fn change(store: &mut Store<'_>, change: &ChangeAccess) -> Result<Revision, StoreError> {
     match change {
-        ChangeAccess::SetGrants(set) => set_grants(store, set)?,
+        ChangeAccess::SetGrants(set) => set_grants(store, set, None)?,
         ChangeAccess::Remove(grantee) => {
             require(&store.batch, grantee)?;
             store.batch.delete(key(grantee).encode());
@@ -184,6 +233,11 @@ pub(crate) fn change(store: &mut Store<'_>, change: &ChangeAccess) -> Result<Rev
     Ok(note_change(store))
 }
 
+pub(crate) fn set_user(store: &mut Store<'_>, set: &SetUser) -> Result<Revision, StoreError> {
+    set_grants(store, &set.to_grants(), Some(set.databases.clone()))?;
+    Ok(note_change(store))
+}
+
 /// Makes the current revision the access revision, and returns it.
 pub(crate) fn note_change(store: &mut Store<'_>) -> Revision {
     let revision = store.index;
@@ -192,7 +246,11 @@ pub(crate) fn note_change(store: &mut Store<'_>) -> Revision {
     revision
 }
 
-fn set_grants(store: &mut Store<'_>, set: &SetGrants) -> Result<(), StoreError> {
+fn set_grants(
+    store: &mut Store<'_>,
+    set: &SetGrants,
+    databases: Option<Vec<String>>,
+) -> Result<(), StoreError> {
     let found: Option<GranteeRecord> = record::find(&store.batch, key(&set.to))?;
     let mut record = match (found, set.mode, &set.to) {
         (Some(_), GrantMode::Create, _) => {
@@ -206,6 +264,7 @@ fn set_grants(store: &mut Store<'_>, set: &SetGrants) -> Result<(), StoreError> 
         (None, ..) => GranteeRecord {
             id: store.index,
             grants: Vec::new(),
+            databases: None,
         },
     };
     if set.mode == GrantMode::Replace {
@@ -219,7 +278,34 @@ fn set_grants(store: &mut Store<'_>, set: &SetGrants) -> Result<(), StoreError> 
             record.grants.push(grant.clone());
         }
     }
+    record.databases = databases.or(record.databases);
     record::put(&mut store.batch, key(&set.to), &record);
+
+    match &set.to {
+        Grantee::User(name) => pin_databases(store, name, record)?,
+        Grantee::Role(_) => pin_all_databases(store)?,
+    }
+    Ok(())
+}
+
+/// Stores the Redis databases that follow from the grants of a user, unless it has some. Later grants cannot move them.
+fn pin_databases(
+    store: &mut Store<'_>,
+    name: &str,
+    mut user: GranteeRecord,
+) -> Result<(), EngineError> {
+    if store.has(Feature::UserDatabases) && user.databases.is_none() {
+        user.databases = default_databases(&with_roles(&store.batch, user.grants.clone())?);
+        record::put(&mut store.batch, Key::User(name), &user);
+    }
+    Ok(())
+}
+
+/// Calls [`pin_databases`] for each user.
+pub(crate) fn pin_all_databases(store: &mut Store<'_>) -> Result<(), EngineError> {
+    for (name, user) in users(&store.batch)? {
+        pin_databases(store, &name, user)?;
+    }
     Ok(())
 }
 

@@ -7,6 +7,7 @@
 use common::types::FeatureLevel;
 use raftnoded_base::engine::EngineError;
 
+use super::access;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, namespace, record};
@@ -24,6 +25,7 @@ pub(crate) fn raise(store: &mut Store<'_>, to: FeatureLevel) -> Result<FeatureLe
         {
             history::limits::start(store, &space);
         }
+        access::pin_all_databases(store)?;
     }
     Ok(store.level)
 }

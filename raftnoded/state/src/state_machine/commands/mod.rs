@@ -25,14 +25,16 @@
 //! | [`delete`] | Deletes keys and prefixes. |
 //! | [`large_change`] | Starts a delete or an undo that runs in pieces. |
 //! | [`lease`] | Grants, renews and ends leases. |
+//! | [`level`] | Raises the feature level. |
+//! | [`cluster`] | Changes the settings of the cluster. |
 //! | [`access`] | Changes users, roles and tokens. |
 //! | [`schedule`] | Changes the schedules of backups. |
 //! | [`session`] | Opens a session for retries. |
-//! | [`level`] | Raises the feature level. |
 //! | [`executor`] | Runs several operations within the limits of one command. |
 
 pub(super) mod access;
 mod bloom;
+pub(super) mod cluster;
 pub(super) mod collections;
 pub(super) mod delete;
 mod edit;
@@ -100,6 +102,8 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
             schedule::set_inventory(store, set).map(|()| Outcome::Done)?
         }
         Command::ChangeAccess(change) => Outcome::Access(access::change(store, change)?),
+        Command::SetUser(set) => Outcome::Access(access::set_user(store, set)?),
+        Command::SetClusterSettings(set) => cluster::set(store, set).map(|()| Outcome::Done)?,
         Command::RaiseLevel(to) => Outcome::Level(level::raise(store, *to)?),
         Command::Undo(undo) => undo::undo(store, undo)?,
         Command::Revert(revert) => undo::revert(store, revert)?,

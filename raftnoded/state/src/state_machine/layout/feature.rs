@@ -80,6 +80,8 @@ pub(crate) enum Feature {
     DistinctHashes,
     /// A contender keeps its place in the queue of a lock until its lease ends, even if its key is gone.
     LockQueues,
+    /// The record of a user has its Redis databases, so they no longer follow its grants.
+    UserDatabases,
 }
 
 impl Feature {
@@ -109,7 +111,8 @@ impl Feature {
             | Self::PrivateMoves
             | Self::CountedOutages
             | Self::DistinctHashes
-            | Self::LockQueues => 6,
+            | Self::LockQueues
+            | Self::UserDatabases => 6,
         };
         level >= first_level
     }

@@ -293,6 +293,7 @@ fn read(reader: &dyn Reader) -> Walk {
                     .push((chunk, value.len() as u64));
             }
             Key::Schedule(_)
+            | Key::Settings
             | Key::KeptLog(_)
             | Key::Inventory(_)
             | Key::Recent(..)

@@ -9,6 +9,7 @@ mod caches;
 mod collections;
 mod cost;
 mod damage;
+mod databases;
 mod dates;
 mod erase;
 mod etcd;

@@ -90,7 +90,7 @@ table! {
     [0x00, 0x06] Outcomes => "totals of single replies";
     /// The id of the next new Bloom filter or collection.
     [0x00, 0x07] NextPartsId => "next id for parts";
-    /// The log index of the last change of a user, role or token.
+    /// The log index of the last change of a user, role, token or setting of the cluster.
     [0x00, 0x08] Access => "access revision";
     /// The feature level, unless it is 0.
     [0x00, 0x09] Level => "feature level";
@@ -98,6 +98,8 @@ table! {
     [0x00, 0x0a] RecentReclaimed => "end of reclaimed replies";
     /// The size of all scripts.
     [0x00, 0x0b] ScriptBytes => "size of the scripts";
+    /// The `ClusterSettings`, once one of them is set.
+    [0x00, 0x0c] Settings => "settings of the cluster";
     /// How far the date and the TTL time are ahead of the clock: `Times`.
     [0x00, 0x10] Epoch => "epoch";
     /// The date before which there is no [`Key::Date`], in milliseconds.

@@ -175,6 +175,7 @@ fn layout_is_fixed() {
         (Key::NextPartsId, b"\x00\x07"),
         (Key::Access, b"\x00\x08"),
         (Key::Level, b"\x00\x09"),
+        (Key::Settings, b"\x00\x0c"),
         (Key::User("ab"), b"\x70ab"),
         (Key::Role("ab"), b"\x71ab"),
         (Key::Namespace("ab"), b"\x10ab"),

@@ -205,6 +205,10 @@ pub struct GranteeRecord {
     /// The revision that created it.
     pub id: u64,
     pub grants: Vec<Grant>,
+    /// The namespaces of a user's first Redis databases. They are missing below level 6, and until the user has a
+    /// grant for keys.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
+    pub databases: Option<Vec<String>>,
 }
 
 /// A token.

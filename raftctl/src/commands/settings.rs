@@ -1,0 +1,101 @@
+//! `raftctl settings`: the settings that all members share.
+
+use bytesize::ByteSize;
+use common::types::{ClusterSettings, GetClusterSettings, SetClusterSettings};
+use serde_json::json;
+
+use super::Invocation;
+use crate::output::{Failure, Record, Value};
+
+/// The subcommands of `raftctl settings`.
+#[derive(clap::Subcommand, Debug)]
+pub(crate) enum Command {
+    /// Show the settings of the cluster
+    ///
+    /// Plain output: REDIS_DATABASES, MAX_VALUE_BYTES, AUTO_CREATE_NAMESPACES.
+    Show,
+    /// Change settings of the cluster
+    ///
+    /// The change reaches all members without a restart, and the other settings stay. The value `default` returns a
+    /// setting to its default. Plain output: the new values.
+    Set(SetArgs),
+}
+
+/// The settings to change.
+#[derive(clap::Args, Debug)]
+#[group(required = true, multiple = true)]
+pub(crate) struct SetArgs {
+    /// Namespaces of the Redis databases 0, 1, 2, ... Open connections keep their databases [default: default]
+    #[arg(long, value_name = "NS,...", value_delimiter = ',')]
+    redis_databases: Option<Vec<String>>,
+    /// Maximum size of a value, up to 32MiB [default: 1MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    max_value_bytes: Option<u64>,
+    /// Whether the first write to a namespace creates it [default: true]
+    #[arg(long, value_name = "BOOL", value_parser = parse_creation)]
+    auto_create_namespaces: Option<bool>,
+}
+
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    match text.parse::<ByteSize>() {
+        Ok(size) => Ok(size.as_u64()),
+        _ if text == "default" => Ok(ClusterSettings::default().max_value_bytes()),
+        _ => Err("must be a size such as 4MiB, or `default`"),
+    }
+}
+
+fn parse_creation(text: &str) -> Result<bool, &'static str> {
+    match text {
+        "default" => Ok(ClusterSettings::default().auto_create_namespaces()),
+        _ => text.parse().map_err(|_| "must be true, false or `default`"),
+    }
+}
+
+pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    match command {
+        Command::Show => {
+            let stored = client.read(GetClusterSettings, Default::default()).await?;
+            invocation.output.print(&record(&ClusterSettings {
+                redis_databases: Some(stored.redis_databases()),
+                max_value_bytes: Some(stored.max_value_bytes()),
+                auto_create_namespaces: Some(stored.auto_create_namespaces()),
+            }))
+        }
+        Command::Set(args) => {
+            let settings = ClusterSettings {
+                redis_databases: args.redis_databases.clone(),
+                max_value_bytes: args.max_value_bytes,
+                auto_create_namespaces: args.auto_create_namespaces,
+            };
+            let changed = record(&settings);
+            let set = SetClusterSettings {
+                settings,
+                only_missing: false,
+            };
+            client.write(set).await?;
+            invocation.output.done(&changed)
+        }
+    }
+}
+
+/// Returns a field for each setting that has a value.
+fn record(settings: &ClusterSettings) -> Record {
+    let mut record = Record::new();
+    if let Some(names) = &settings.redis_databases {
+        record = record
+            .field("redis_databases", names.join(","))
+            .not_json()
+            .json("redis_databases", json!(names));
+    }
+    if let Some(bytes) = settings.max_value_bytes {
+        record = record.field("max_value_bytes", Value::Size(bytes));
+    }
+    if let Some(is_on) = settings.auto_create_namespaces {
+        record = record
+            .field("auto_create_namespaces", is_on.to_string())
+            .not_json()
+            .json("auto_create_namespaces", json!(is_on));
+    }
+    record
+}

@@ -1,0 +1,30 @@
+//! The settings that all members share.
+//!
+//! `apply` does not read them, because the leader puts what it needs into each log entry. They decide which requests
+//! are allowed, as rights do. So a change is a new [access revision](super::access), which tells members to read them again.
+
+use common::types::{ClusterSettings, SetClusterSettings};
+use raftnoded_base::engine::{EngineError, Reader};
+
+use super::access;
+use crate::state_machine::layout::{keys::Key, record};
+use crate::state_machine::store::Store;
+
+/// Returns the settings that have been set.
+pub fn cluster_settings(reader: &dyn Reader) -> Result<ClusterSettings, EngineError> {
+    Ok(record::find(reader, Key::Settings)?.unwrap_or_default())
+}
+
+pub(crate) fn set(store: &mut Store<'_>, set: &SetClusterSettings) -> Result<(), EngineError> {
+    let (old, given) = (cluster_settings(&store.batch)?, set.settings.clone());
+    let new = match set.only_missing {
+        true => old.clone().or(given),
+        false => given.or(old.clone()),
+    };
+
+    if new != old {
+        record::put(&mut store.batch, Key::Settings, &new);
+        access::note_change(store);
+    }
+    Ok(())
+}

@@ -1,0 +1,122 @@
+//! The settings that outlast a start: those of a member, and those of the cluster.
+
+use std::{net::TcpStream, process::Stdio};
+
+use common::types::{ClusterSettings, Consistency, GetClusterSettings, ProblemCode};
+
+use crate::harness::{
+    cluster::{Cluster, client_of, free_port, wait_for},
+    resp::{Client, command},
+};
+
+const MIB: usize = 1 << 20;
+
+#[tokio::test]
+async fn a_flag_stays_until_it_is_forgotten_and_a_variable_until_it_is_removed() {
+    let [flagged, declared] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let cluster = Cluster::prepare(1, &[]);
+    let open_ports = async |flags: &[&str], variable: Option<(&str, &str)>| {
+        let mut command = cluster.members()[0].command();
+        let started = command
+            .args(flags)
+            .envs(variable)
+            .stderr(Stdio::null())
+            .spawn();
+        let _running = super::Killed(started.expect("raftnoded starts"));
+        let client = client_of(cluster.address(0));
+        wait_for("the member serves", async || {
+            client.put("default", "k", "v").await.ok()
+        })
+        .await;
+        [&flagged, &declared].map(|address| TcpStream::connect(address).is_ok())
+    };
+
+    let port = Some(("RAFTNODED_HEALTH_LISTEN", declared.as_str()));
+    let other = Some(("RAFTNODED_MAX_IN_FLIGHT", "100"));
+    for (flags, variable, expected) in [
+        (&["--redis-listen", &flagged][..], port, [true, true]),
+        (&["--slow-request", "2s"], None, [true, true]),
+        (&[], other, [true, false]),
+        (&["--forget", "redis-listen"], other, [false, false]),
+    ] {
+        let open = open_ports(flags, variable).await;
+        assert_eq!(open, expected, "{flags:?} {variable:?}");
+    }
+}
+
+/// Returns the reply to a SET of a value with `bytes`.
+fn set(redis: &mut Client, bytes: usize) -> String {
+    let mut set = command("set large");
+    set.arg(vec![b'x'; bytes]);
+    redis.pipeline(&[set]).remove(0)
+}
+
+#[tokio::test]
+async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
+    let flags = [
+        "--redis-databases",
+        "default,sessions",
+        "--max-value-bytes",
+        "2MiB",
+    ];
+    let mut cluster = Cluster::single(&flags).await;
+    let client = cluster.client().await;
+    client.put("sessions", "anna", "here").await.expect("put");
+    let stored = wait_for("the flags are stored", async || {
+        let stored = client.read(GetClusterSettings, Consistency::Linearizable);
+        stored
+            .await
+            .ok()
+            .filter(|it| *it != ClusterSettings::default())
+    })
+    .await;
+
+    // The first commands arrive while the member joins. Its own flag changes nothing.
+    let peer = cluster.members()[0].peer().to_owned();
+    let new = cluster.add(&["--join", &peer, "--redis-databases", "other"]);
+    cluster.member(new).start();
+    wait_for("the port is open", async || {
+        TcpStream::connect(cluster.address(new)).ok()
+    })
+    .await;
+    let mut redis = Client::connect(cluster.address(new));
+    let replies = redis.pipeline(&[command("select 1"), command("get anna")]);
+    assert!(replies[1].contains("here"), "{replies:?}");
+    assert_eq!(set(&mut redis, 2 * MIB), "OK");
+    cluster
+        .await_problem(new, ProblemCode::SettingIgnored, true)
+        .await;
+
+    let backup = cluster.save_backup().await;
+    let mut restored = Cluster::prepare(1, &[]);
+    restored.restore(&backup).await;
+    let client = restored.client().await;
+    let found = client.read(GetClusterSettings, Consistency::Linearizable);
+    assert_eq!(found.await, Ok(stored));
+}
+
+#[tokio::test]
+async fn a_new_limit_reaches_the_open_connections_of_all_members() {
+    let cluster = Cluster::start(&[]).await;
+    let (client, follower) = (cluster.client().await, cluster.follower().await);
+    let mut redis = Client::connect(cluster.address(follower));
+    assert_eq!(set(&mut redis, 1), "OK");
+    client.put("default", "k", "v").await.expect("put");
+
+    let change = async |value: &str| {
+        let arguments = ["settings", "set", "--max-value-bytes", value];
+        let run = cluster.raftctl(follower).run(&arguments);
+        assert_eq!(run.code, 0, "{run:?}");
+        cluster.synced(follower).await;
+    };
+
+    change("12MiB").await;
+    wait_for("the client may send more", async || {
+        client.put("default", "k", vec![b'x'; 12 * MIB]).await.ok()
+    })
+    .await;
+    assert_eq!(set(&mut redis, 12 * MIB), "OK");
+
+    change("default").await;
+    assert!(set(&mut redis, MIB + 1).contains("--max-value-bytes"));
+}
