@@ -5,7 +5,7 @@
 //!
 //! | role | member |
 //! | --- | --- |
-//! | master | at first the working voter with the highest id; when it fails, the next lower one, in a circle |
+//! | master | at first the working voter with the highest id, apart from the Sentinel that is asked; when it fails, the next lower one, in a circle |
 //! | replica | the working voter with the highest id, apart from the master |
 //!
 //! If the master changes, go-redis closes its busy connections and repeats their commands. So a master stays until it
@@ -43,6 +43,8 @@ pub(super) struct Roles {
     pub(super) replica: Option<NodeId>,
     /// The choice that this member should adopt.
     pub(super) choice: Option<RedisMaster>,
+    /// Whether this is the first choice, and the other members would choose this member instead.
+    pub(super) steps_aside: bool,
     has_readers: bool,
 }
 
@@ -80,9 +82,16 @@ impl Roles {
             candidates.pop();
         }
 
+        // Some clients listen only to the Sentinel that they have asked. So the first one names another member.
+        let latest = all().filter_map(|member| member.choice).max();
+        let steps_aside =
+            latest.is_none() && candidates.len() > 1 && candidates.last() == Some(&own.id);
+        if steps_aside {
+            candidates.pop();
+        }
+
         // Keep the master, or go on in the circle. If two members cannot reach each other, they so arrive at a third one,
         // instead of taking turns. A learner serves clients if no voter does.
-        let latest = all().filter_map(|member| member.choice).max();
         let start = latest.map_or(NodeId::MAX, |choice| choice.id);
         let next = candidates.iter().rfind(|id| **id <= start);
         let last_resort = (own.is_fit == Some(true)).then_some(own.id);
@@ -104,6 +113,7 @@ impl Roles {
             master,
             replica: replicas.max(),
             choice,
+            steps_aside,
             has_readers: all().any(|member| member.has_readers),
         }
     }
@@ -232,6 +242,15 @@ mod tests {
     }
 
     #[test]
+    fn the_first_sentinel_that_is_asked_names_another_member() {
+        for (first, master) in [(1, 3), (2, 3), (3, 2)] {
+            let mut all = voters(3);
+            let named = [first, 1, 2, 3].map(|id| ask(&mut all, id, &[]).master);
+            assert_eq!(named, [Some(master); 4]);
+        }
+    }
+
+    #[test]
     fn neither_a_late_answer_nor_a_minority_replaces_the_master() {
         let mut all = voters(5);
         assert_eq!(ask(&mut all, 1, &[]).master, Some(5));
@@ -259,6 +278,7 @@ mod tests {
     fn the_replica_of_an_old_member_stays_the_replica() {
         let mut all = voters(3);
         all[0].is_old = true;
+        all[2].choice = Some(RedisMaster { epoch: 0, id: 3 });
         let roles = ask(&mut all, 2, &[]);
         assert_eq!((roles.master, roles.replica), (Some(2), Some(3)));
 

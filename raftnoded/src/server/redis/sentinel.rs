@@ -66,6 +66,9 @@ const MAX_NAME_BYTES: usize = 256;
 /// How often a Sentinel that is in use asks the other members.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// How long a Sentinel lets the others choose first, if they would choose differently.
+const YIELD_FOR: Duration = Duration::from_millis(250);
+
 /// The host and the port of a member, as a client gets them.
 type HostAndPort = [String; 2];
 
@@ -340,10 +343,16 @@ impl Sentinel {
 /// Asks the other members for their status, and agrees with them on the master. Returns those members.
 pub(super) async fn survey(service: &Service) -> Vec<Other> {
     // A member without a cluster knows no other one, and no master.
-    let others = service.census().survey(|_| true).await.unwrap_or_default();
+    let census = service.census();
+    let mut others = census.survey(|_| true).await.unwrap_or_default();
 
-    let roles = Roles::of(service, &others);
-    service.census().adopt_redis_master(roles.choice);
+    // go-redis asks all Sentinels at once. Two first choices would look like a failover.
+    if Roles::of(service, &others).steps_aside {
+        tokio::time::sleep(YIELD_FOR).await;
+        others = census.survey(|_| true).await.unwrap_or_default();
+    }
+
+    census.adopt_redis_master(Roles::of(service, &others).choice);
     others
 }
 
