@@ -250,6 +250,47 @@ async fn dashboard_and_alerts_see_the_slow_writes_of_each_protocol() {
 }
 
 #[tokio::test]
+async fn the_failed_requests_of_each_protocol_count_for_the_alert() {
+    let cluster = Cluster::single(&[]).await.with_etcd().await;
+    let raftctl = |command: &str| cluster.raftctl(0).run(&Vec::from_iter(command.split(' ')));
+    assert_eq!(raftctl("put -q default k v").code, 0);
+    assert_eq!(raftctl("ns set default --max-keys 1").code, 0);
+
+    let errors = || -> u64 {
+        let served = scrape(&cluster, 0, "/metrics");
+        let samples = served
+            .lines()
+            .filter(|line| line.starts_with("raftnode_request_errors_total"));
+        let values = samples.filter_map(|line| line.rsplit(' ').next());
+        values
+            .map(|value| value.parse::<u64>().expect("number"))
+            .sum()
+    };
+    let redis = |command| drop(resp::Client::connect(cluster.address(0)).run(command));
+    let post = |path, body| {
+        let url = format!("http://{}{path}", cluster.address(0));
+        curl(&["-d", body, &url]).expect("response");
+    };
+    let failures: [(&str, &dyn Fn()); 5] = [
+        ("raftctl", &|| drop(raftctl("put default other v"))),
+        ("HTTP", &|| post("/v1/kv/default/other?op=incr", "")),
+        ("Redis", &|| redis("MULTI; SET other v; EXEC")),
+        ("a write of etcd", &|| {
+            post("/v3/kv/put", r#"{"key":"aw==","lease":7}"#)
+        }),
+        ("a read of etcd", &|| {
+            post("/v3/kv/range", r#"{"key":"aw==","revision":1000000}"#)
+        }),
+    ];
+
+    for (name, fail) in failures {
+        let before = errors();
+        fail();
+        assert!(errors() > before, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn the_health_port_of_a_closed_cluster_needs_no_token() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.close();

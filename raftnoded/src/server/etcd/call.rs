@@ -246,7 +246,7 @@ impl Call {
         txn: Txn,
         consistency: Consistency,
     ) -> Result<(Reply, Reserved), Status> {
-        let _memory = service::etcd::admit(self.account(), &txn)?;
+        let _memory = self.service().admit_etcd(self.account(), &txn)?;
         if !txn.only_reads() {
             return self.write(Action::Txn(txn)).await;
         }

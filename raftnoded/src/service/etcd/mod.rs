@@ -24,7 +24,6 @@ pub(super) mod watches;
 use common::{Error, Rejection};
 
 pub(crate) use cluster::MemberState;
-pub(crate) use ranges::admit;
 pub(crate) use revisions::Header;
 pub(crate) use watches::{Update, WatchId, WatchOptions, Watches};
 

@@ -20,7 +20,7 @@ use common::{
         Revision,
     },
 };
-use futures::future::{self, Either};
+use futures::future::{self, Either, FutureExt};
 use raftnoded_base::{
     process::connections::Places,
     tls::{GivenCertificate, Keys},
@@ -46,7 +46,7 @@ use crate::{
             sender::{Caller, Identity, Protocol},
             settings::Settings,
         },
-        etcd::{cluster::MemberState, leases::Leases, revisions::Header, watches::Watches},
+        etcd::{cluster::MemberState, leases::Leases, ranges, revisions::Header, watches::Watches},
         fitness::Fitness,
         limits::Bounds,
         reports::{
@@ -384,6 +384,12 @@ impl Service {
 
 /// Requests that take another way than an [`RpcConnection`](crate::service::RpcConnection).
 impl Service {
+    /// Counts a result in the metrics if it is an error, as an `RpcConnection` does.
+    fn counted<T>(&self, result: Result<T, Error>) -> Result<T, Error> {
+        self.local.statistics.count_error(&result);
+        result
+    }
+
     /// Runs steps that only read, on one state. They return up to
     /// [`max_large_read`](raftnoded_base::limits::max_large_read), and the caller reserves that memory.
     pub(crate) async fn read_large_steps(
@@ -397,7 +403,7 @@ impl Service {
         let reading = joined
             .reads
             .read_locally(call, Consistency::Linearizable, &request);
-        Ok(reading.await?.results)
+        Ok(self.counted(reading.await)?.results)
     }
 
     /// Reserves memory for the values that a command would return now. A protocol with concurrent requests keeps it
@@ -420,7 +426,7 @@ impl Service {
                 .await
         };
         // Boxed to keep the request's future small.
-        Box::pin(reserving).await
+        self.counted(Box::pin(reserving).await)
     }
 
     /// Returns the size of the `values` that a command would return now.
@@ -483,6 +489,11 @@ impl Service {
         joined.etcd.cluster.member_state(&permit, namespace).await
     }
 
+    /// See [`ranges::admit`].
+    pub(crate) fn admit_etcd(&self, account: &Account, txn: &Txn) -> Result<Reserved, Error> {
+        self.counted(ranges::admit(account, txn))
+    }
+
     /// See [`Ranges::read`](crate::service::etcd::ranges::Ranges::read).
     pub(crate) fn read_etcd<'a>(
         &'a self,
@@ -498,12 +509,13 @@ impl Service {
         };
 
         // An async function would store the arguments a second time.
-        match joined {
+        let reading = match joined {
             Ok(joined) => {
                 Either::Left(joined.etcd.ranges.read(times, request, consistency, memory))
             }
             Err(error) => Either::Right(future::err(error)),
-        }
+        };
+        reading.map(|result| self.counted(result))
     }
 
     /// Returns the part that reads the leases of etcd clients.
