@@ -26,8 +26,7 @@ impl Server {
         let invalid = || {
             Failure::usage(
                 "the URL is not supported",
-                "use redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], without TLS; \
-                 REDISCLI_AUTH can hold a password with special characters",
+                "use redis://[USER@]HOST[:PORT][/DB], without TLS, and put the password into REDISCLI_AUTH",
             )
         };
         let rest = url.strip_prefix("redis://").ok_or_else(invalid)?;
@@ -86,7 +85,7 @@ impl Server {
             _ if error.is_connection_dropped() && !error.is_connection_refusal() => {
                 "the server has closed the connection; check that it is a running Redis, and its `timeout` for idle clients"
             }
-            _ => "check the address, and the password in the URL or in REDISCLI_AUTH",
+            _ => "check the address, and the password in REDISCLI_AUTH",
         };
         Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)
     }

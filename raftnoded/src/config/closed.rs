@@ -32,7 +32,7 @@ pub(super) fn is_closed(
             "token",
             "this node cannot join, because an earlier start has created a cluster of one in its data \
              directory. To join, give a new --data-dir. To start that cluster instead, omit --join and \
-             --token. To run beside it, use the command of `raftctl members invite --same-machine`",
+             the token. To run beside it, use the command of `raftctl members invite --same-machine`",
         )),
 
         // A cluster of one may become closed, because it has no other member that would have to change, too.
@@ -74,8 +74,8 @@ pub(super) fn is_closed(
                         "token",
                         format!(
                             "others can reach {address}, so this node joins only a secured cluster. Run \
-                         `raftctl members invite` on a member, and give the token that it prints. If the \
-                         cluster is open and the network is trusted, give --insecure"
+                         `raftctl members invite` on a member, and give the RAFTNODED_TOKEN that it prints. If \
+                         the cluster is open and the network is trusted, give --insecure"
                         ),
                     ))
                 }

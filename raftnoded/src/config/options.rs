@@ -228,7 +228,8 @@ options! {
     /// Log requests that take at least this long. "raftctl slow" shows them, too [default: 1s]
     #[arg(value_name = "TIME")]
     slow_request / "RAFTNODED_SLOW_REQUEST": Span = Span(Duration::from_secs(1)),
-    /// With --join, --wait or --peers: the token from "raftctl members invite". Ignored after joining
+    /// With --join, --wait or --peers: the token from "raftctl members invite". Ignored after joining.
+    /// Give it in the variable or with --token-file, because every account can read the arguments
     #[arg(value_name = "TOKEN", hide_env_values = true)]
     token / "RAFTNODED_TOKEN": Token,
     /// File with the token

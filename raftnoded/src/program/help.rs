@@ -58,7 +58,7 @@ const SUMMARIES: &[(&str, &str)] = &[
         "join",
         "Join a cluster through these members: HOST:PORT,...",
     ),
-    ("token", "The token from `raftctl members invite`"),
+    ("token_file", "File with the token of an invitation"),
     (
         "peers",
         "Create a cluster of these members: NAME=HOST:PORT,...",

@@ -52,8 +52,8 @@ bloom_b64, and its blocks follow. A collection has its type and length, and its 
 
 A URL such as redis://HOST:6379/0 copies the keys into that database, with their TTLs, collections \
 and consumer groups. If one of the keys exists there, nothing is written, unless you pass \
---on-conflict. Warnings name what Redis cannot take. The password is in the URL or in \
-REDISCLI_AUTH. Plain output: KEYS, REVISION, SKIPPED.
+--on-conflict. Warnings name what Redis cannot take. REDISCLI_AUTH holds the password. \
+Plain output: KEYS, REVISION, SKIPPED.
 
 --format writes only names and values, and removes a prefix such as app/ from the names:
   env      the variables of `raftctl exec`, for a shell

@@ -18,7 +18,7 @@ pub const REMOVED: u8 = 6;
 /// The advice for a member that cannot continue with its data.
 const REPLACE: &str = "replace the member: keep this data directory, and start the member with a new --data-dir, \
                        --join and --rejoin, so that it gets its data from the others; a closed cluster also needs \
-                       the --token of `raftctl members invite`";
+                       the RAFTNODED_TOKEN that `raftctl members invite` prints";
 
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
