@@ -14,4 +14,4 @@ mod salvage;
 mod storage;
 mod support;
 mod systemd;
-mod volume;
+pub(crate) mod volume;

@@ -29,8 +29,8 @@ fn create(volume: &Path) {
     fs::set_permissions(volume, Permissions::from_mode(0o2775)).expect("mode");
 }
 
-/// Copies `raftnoded` and its own libraries, because the user of the pod may be unable to reach them.
-fn install(directory: &Path) {
+/// Copies `raftnoded` and its own libraries, because another user may be unable to reach them.
+pub(crate) fn install(directory: &Path) {
     let daemon = program("raftnoded");
     let linked = packages::run(Command::new("ldd").arg(&daemon));
     let libraries = linked.split_whitespace().map(Path::new).filter(|path| {

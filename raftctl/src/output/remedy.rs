@@ -93,8 +93,8 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
                 .into()
         }
         Error::Unauthenticated { .. } => {
-            "`raftctl login HOST:PORT` saves your token, and scripts set RAFTCTL_TOKEN; \
-             `raftctl --local token new USER` on a machine with a member creates a token"
+            "for a secured cluster, `raftctl login HOST:PORT` saves your token, and scripts set \
+             RAFTCTL_TOKEN; `raftctl --local token new USER` on a machine with a member creates a token"
                 .into()
         }
 

@@ -256,8 +256,8 @@ options! {
     /// [default: 1.3]
     #[arg(value_name = "VERSION")]
     tls_min_version / "RAFTNODED_TLS_MIN_VERSION": TlsVersion = TlsVersion::V13,
-    /// Create an open cluster, although other machines can reach it: no TLS, and everybody has all
-    /// rights
+    /// Give all rights to everybody who can connect, without TLS or tokens. Otherwise, a member that
+    /// other machines can reach is secured, and an open one serves only its own account and root
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     insecure / "RAFTNODED_INSECURE": bool = false,
 }

@@ -10,6 +10,7 @@ use raftnoded_base::{
         failure::{Failure, SETTINGS},
         memory,
         open_files::Files,
+        owners::OwnerCheck,
         shell, tasks,
     },
     tls::{GivenCertificate, Keys, Origin},
@@ -89,7 +90,8 @@ impl Node {
             config: config.clone(),
         });
 
-        let server = Server::new(Arc::clone(&service), &config)?;
+        let owners = owner_check(&config, &ports);
+        let server = Server::new(Arc::clone(&service), &config, owners.clone())?;
 
         // `node` is the description of this process that other nodes get.
         let node = describe(&config, &identity, &ports, keys.as_deref());
@@ -102,7 +104,7 @@ impl Node {
         // Start to answer clients and other nodes.
         Ok(Self {
             clients: server.serve(ports.clients, ports.special),
-            peers: PeerServer::start(ports.peers, node, keys.clone(), directory.clone())?,
+            peers: PeerServer::start(ports.peers, node, keys.clone(), owners, directory.clone())?,
             keys,
             has_new_ca: !is_ca_given && Keys::has_authority(directory.path()),
             ready,
@@ -245,6 +247,24 @@ fn open_keys(
         directory.write(identity)?;
     }
     Ok(Some(Arc::new(keys)))
+}
+
+/// Decides which accounts of this machine the ports serve.
+fn owner_check(config: &Config, ports: &Ports) -> OwnerCheck {
+    if config.closed || config.insecure {
+        return OwnerCheck::default();
+    }
+
+    // Any other member listens only on loopback, so each of its clients has an account here.
+    let check = ports.clients.local_addr().and_then(OwnerCheck::own_account);
+    check.unwrap_or_else(|error| {
+        tracing::warn!(
+            %error,
+            "the kernel cannot name the owner of a connection, so every account of this machine has all rights; \
+             a secured cluster (--ca) requires tokens"
+        );
+        OwnerCheck::default()
+    })
 }
 
 /// Returns the limits of requests. The limit of open files may lower that of connections.

@@ -67,7 +67,7 @@ const SUMMARIES: &[(&str, &str)] = &[
         "ca",
         "CA that secures a new cluster, or an open cluster of one. A larger open cluster ignores it",
     ),
-    ("insecure", "Create an open cluster: no TLS, no tokens"),
+    ("insecure", "Serve everybody: no TLS, no tokens"),
     ("max_memory", "Memory for data [default: 50 to 75 % of all]"),
     ("backup_dir", "Shared folder for backups with file:// URLs"),
 ];

@@ -25,9 +25,9 @@ use tokio::{
 };
 use tokio_util::{io::InspectWriter, sync::CancellationToken};
 
-use super::Gateway;
+use super::{Gateway, peer::Newcomer};
 use crate::service::{
-    Caller, Identity, Protocol,
+    Identity,
     budget::{Account, Reserved, size},
 };
 
@@ -46,9 +46,8 @@ const DEFAULT_NAMESPACE: &str = "default";
 /// Answers one message and closes the connection. Nothing has been read from it.
 pub(super) async fn serve(
     mut socket: Socket,
-    capacity: Capacity,
+    newcomer: Newcomer<'_>,
     gateway: &Arc<Gateway>,
-    account: &Account,
     stopping: CancellationToken,
 ) -> io::Result<()> {
     let received = tokio::select! {
@@ -56,10 +55,10 @@ pub(super) async fn serve(
         received = timeout(TIMEOUT, receive(&mut socket)) => received??,
     };
     // These messages have no token, so a closed cluster rejects them all.
-    let caller = Caller::new(&socket, Protocol::Classic);
+    let account = newcomer.account;
     let mut reserved = Reserved::default();
-    let login = gateway.service.authenticate(caller, None).await;
-    let reply = match (login, capacity, received) {
+    let login = gateway.service.authenticate(newcomer.caller, None).await;
+    let reply = match (login, newcomer.capacity, received) {
         (Err(error), ..) => to_vec(&failure(error.to_string())),
         (_, Capacity::Exceeded, _) => to_vec(&failure("the member has too many connections")),
         (_, Capacity::Available, None) => to_vec(&failure(format!(

@@ -1,7 +1,8 @@
 //! Accepts client connections and recognizes the protocol of each by its first bytes.
 //!
 //! The first byte may also start TLS. What is inside is then recognized in the same way. A member of a closed
-//! cluster serves no data without TLS, and each protocol says so with its own error.
+//! cluster serves no data without TLS, and each protocol says so with its own error. The same holds for a caller that
+//! the [`OwnerCheck`] refuses.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -11,6 +12,7 @@ use raftnoded_base::{
     process::{
         connections::{Capacity, Connections, LogLimit, PendingLogin},
         failure::Failure,
+        owners::{OwnerCheck, Refusal},
     },
     tls::Handshakes,
 };
@@ -24,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Gateway, classic, detection::recognize, etcd, http, peer::Newcomer, redis, rpc};
 use crate::{
     config::{Config, TlsVersion},
-    service::{Protocol, Service, budget::Account},
+    service::{Caller, Protocol, Service, budget::Account},
 };
 
 /// The maximum number of connections that have not identified themselves.
@@ -47,13 +49,18 @@ pub(crate) struct Server {
     /// Performs TLS handshakes. Only a closed member, or one with `--tls-cert`, has it.
     handshakes: Option<Handshakes>,
     tls_min_version: TlsVersion,
-    /// Limits how often the log mentions clients with another version of TLS.
+    owners: OwnerCheck,
+    /// Limits how often the log mentions clients that cannot be told why they are refused.
     refusals: Mutex<LogLimit>,
 }
 
 impl Server {
     /// Creates a server for a member.
-    pub(crate) fn new(service: Arc<Service>, config: &Config) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        service: Arc<Service>,
+        config: &Config,
+        owners: OwnerCheck,
+    ) -> Result<Self, Failure> {
         let mut handshakes = Handshakes::new(service.keys(), service.certificate())?;
         if config.tls_min_version == TlsVersion::V12 {
             handshakes = handshakes.map(Handshakes::with_tls12).transpose()?;
@@ -68,6 +75,7 @@ impl Server {
             relays: Semaphore::new(rpc::relay::MAX_RELAYED),
             handshakes,
             tls_min_version: config.tls_min_version,
+            owners,
             refusals: Mutex::default(),
         })
     }
@@ -170,12 +178,14 @@ impl Server {
         only: Option<Protocol>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
+        let refusal = self.owners.refusal(&socket);
         transport::tune(&socket)?;
 
         // Pools of Redis clients connect long before their first command, so their port has no time limit. In a closed
         // cluster it has one, because they log in at once.
         let may_idle = only == Some(Protocol::Redis)
             && capacity == Capacity::Available
+            && refusal.is_none()
             && self.gateway.service.keys().is_none();
         if may_idle {
             pending_login.waive();
@@ -189,6 +199,14 @@ impl Server {
             return Ok(());
         };
 
+        // A client that has sent a request and left will never read its error.
+        if let Some(refusal @ Refusal::UnknownOwner) = refusal
+            && only != Some(Protocol::Health)
+            && self.refusals.lock().is_due()
+        {
+            tracing::warn!("refused a client: {refusal}");
+        }
+
         // The port for health checks speaks HTTP, but has a different server.
         if (only, found) == (Some(Protocol::Health), Protocol::Http) {
             found = Protocol::Health;
@@ -200,6 +218,7 @@ impl Server {
         let listed = self.gateway.service.enter_connection(found, address);
         let account = &Account::new(self.gateway.service.budget(), found);
         let newcomer = Newcomer {
+            caller: Caller::new(&socket, found, refusal),
             capacity,
             pending_login,
             visit: &listed.visit,
@@ -229,7 +248,7 @@ impl Server {
                     Box::pin(etcd::serve(socket, newcomer, &self.gateway)).await
                 }
                 Some(Protocol::Classic) => {
-                    classic::serve(socket, capacity, &self.gateway, account, stopping).await
+                    classic::serve(socket, newcomer, &self.gateway, stopping).await
                 }
                 None => Err(io::Error::new(
                     io::ErrorKind::InvalidData,

@@ -9,6 +9,7 @@ use crate::service::{Caller, Visit, budget::Account};
 
 /// The state of a new connection, which the listener passes to the server of its protocol.
 pub(super) struct Newcomer<'a> {
+    pub(super) caller: Caller,
     pub(super) capacity: Capacity,
     pub(super) pending_login: PendingLogin,
     pub(super) visit: &'a Arc<Visit>,
@@ -27,9 +28,9 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(caller: Caller, newcomer: Newcomer<'_>) -> Self {
+    pub(super) fn new(newcomer: Newcomer<'_>) -> Self {
         Self {
-            caller,
+            caller: newcomer.caller,
             capacity: newcomer.capacity,
             pending_login: Arc::new(Mutex::new(Some(newcomer.pending_login))),
             visit: Arc::clone(newcomer.visit),

@@ -15,6 +15,7 @@ pub mod memory;
 pub mod metrics;
 pub mod open_files;
 pub mod overlap;
+pub mod owners;
 pub mod page_cache;
 pub mod patience;
 pub mod private_file;

@@ -4,7 +4,8 @@
 //! joining nodes are asked who they are ([`formation`](crate::member::formation)).
 //!
 //! In a closed cluster, a member speaks only for itself: its key must be the one in the membership.
-//! Other callers can only ask to join, with a token, or prove that they have joined.
+//! Other callers can only ask to join, with a token, or prove that they have joined. In an open cluster, the
+//! [`OwnerCheck`] decides who may call.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -19,6 +20,7 @@ use raftnoded_base::{
         connections::{Capacity, Connections, PendingLogin},
         failure::Failure,
         open_files::Files,
+        owners::OwnerCheck,
     },
     tls::{Handshakes, Keys},
 };
@@ -77,6 +79,7 @@ pub struct PeerServer {
     /// For a node that is not open.
     keys: Option<Arc<Keys>>,
     handshakes: Option<Arc<Handshakes>>,
+    owners: OwnerCheck,
     pub required: Arc<dyn RequiredLevel>,
     connections: Connections,
 }
@@ -87,6 +90,7 @@ impl PeerServer {
         listener: TcpListener,
         node: NodeInfo,
         keys: Option<Arc<Keys>>,
+        owners: OwnerCheck,
         required: Arc<dyn RequiredLevel>,
     ) -> Result<Self, Failure> {
         let limit = Files::of_process().peers;
@@ -95,6 +99,7 @@ impl PeerServer {
             phase: Arc::new(RwLock::new(Phase::Starting)),
             handshakes: Handshakes::new(keys.as_deref(), None)?.map(Arc::new),
             keys,
+            owners,
             required,
             connections: Connections::default(),
         };
@@ -397,9 +402,13 @@ impl PeerServer {
         }
     }
 
-    /// Returns why a closed cluster rejects a request of this caller.
+    /// Returns why this node rejects a request of this caller.
     fn refusal(&self, connection: &Connection<Hello, Reply>, request: &Request) -> Option<String> {
-        let keys = self.keys()?;
+        let Some(keys) = self.keys() else {
+            let refusal = self.owners.refusal(connection.get_ref().tcp());
+            return refusal.map(|refusal| refusal.to_string());
+        };
+
         let name = &self.node.name;
         let Some(peer) = connection.get_ref().peer() else {
             return Some(format!(

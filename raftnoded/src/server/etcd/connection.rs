@@ -26,7 +26,7 @@ use crate::{
         peer::{Newcomer, Peer},
     },
     service::{
-        Caller, Identity, Protocol, Service,
+        Identity, Service,
         budget::{Purpose, Reserved, Usage, Use},
     },
 };
@@ -78,9 +78,8 @@ pub(in crate::server) async fn serve(
         return Ok(());
     }
 
-    let caller = Caller::new(&socket, Protocol::Etcd);
     let (capacity, account) = (newcomer.capacity, newcomer.account);
-    let state = Connection::new(gateway, Peer::new(caller, newcomer));
+    let state = Connection::new(gateway, Peer::new(newcomer));
 
     // A connection beyond the limit ends after its first error.
     let is_refused = &CancellationToken::new();
@@ -187,6 +186,12 @@ impl Connection {
         headers: &HeaderMap,
     ) -> Result<Identity, Status> {
         self.require_tls()?;
+
+        // etcd's own errors would hide the reason, and make the client log in.
+        if let Some(refusal) = self.peer.caller.refusal() {
+            return Err(Status::own(Code::PermissionDenied, refusal.to_string()));
+        }
+
         // etcd clients send the token without a scheme.
         let plain = given.and_then(|it| it.to_str().ok()?.parse().ok());
         let invalid = given.map(|_| Err(common::token::InvalidToken));

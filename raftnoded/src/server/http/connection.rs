@@ -42,7 +42,7 @@ use crate::{
         etcd,
         peer::{Newcomer, Peer},
     },
-    service::{Caller, Identity, Protocol},
+    service::Identity,
 };
 
 /// How long the head of a request may take.
@@ -101,11 +101,11 @@ impl Server {
         newcomer: Newcomer<'_>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
-        let caller = Caller::new(&socket, Protocol::Http);
+        let caller = newcomer.caller;
         // Only a plain connection to a loopback address gets the check for DNS rebinding. With TLS, the certificate
         // prevents that attack.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
-        let (account, peer) = (newcomer.account, Peer::new(caller, newcomer));
+        let (account, peer) = (newcomer.account, Peer::new(newcomer));
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(account.clone());
             self.respond(request, is_local, &peer)
@@ -212,7 +212,8 @@ impl Server {
         let gateway = Arc::clone(&self.gateway);
         let is_public = self.is_public;
         Box::pin(async move {
-            // Identify the sender. OPTIONS needs no login, and neither does a health check over TLS.
+            // Identify the sender. OPTIONS needs no login, and neither does a health check, but a closed cluster
+            // requires TLS for that.
             let authenticated = match is_public {
                 true => Ok(Identity::Cluster),
                 false => {
@@ -222,8 +223,8 @@ impl Server {
                         .await
                 }
             };
-            let is_public =
-                is_options || HEALTH.contains(&request.uri().path()) && caller.is_encrypted();
+            let may_probe = caller.is_encrypted() || gateway.service.keys().is_none();
+            let is_public = is_options || HEALTH.contains(&request.uri().path()) && may_probe;
             visit.set_sender(authenticated.as_ref().ok().copied());
             let is_anonymous = authenticated.is_err();
             if let Ok(sender) = &authenticated {

@@ -238,7 +238,7 @@ impl<'a> Connection<'a> {
     /// unless the batch has that, too.
     async fn plan(&mut self, mut request: Request, batch: &mut Batch) -> Outcome<Option<Pending>> {
         let context = &mut self.context;
-        if self.login.is_cluster_closed()
+        if self.login.is_required()
             && let Some(reply) = self.login.check(context, &mut request, batch).await?
         {
             return Ok(Some(Pending::Ready(reply)));

@@ -2,6 +2,8 @@
 //!
 //! The client sends its token as the password of AUTH or HELLO. Until then, it may only send QUIT and RESET. RESET also
 //! logs a client out.
+//!
+//! A caller that an open member refuses passes the same check, and each of its logins fails.
 
 use common::{
     Error,
@@ -19,9 +21,9 @@ use crate::{
 pub(super) struct Login<'a> {
     caller: Caller,
     visit: &'a Visit,
-    is_cluster_closed: bool,
+    is_required: bool,
     is_needed: bool,
-    /// Present until the client of a closed cluster has sent its first valid token.
+    /// Present until a client that must log in has sent its first valid token.
     pending: Option<PendingLogin>,
 }
 
@@ -30,20 +32,20 @@ impl<'a> Login<'a> {
         caller: Caller,
         visit: &'a Visit,
         pending: PendingLogin,
-        is_cluster_closed: bool,
+        is_required: bool,
     ) -> Self {
         Self {
             caller,
             visit,
-            is_cluster_closed,
-            is_needed: is_cluster_closed,
-            pending: is_cluster_closed.then_some(pending),
+            is_required,
+            is_needed: is_required,
+            pending: is_required.then_some(pending),
         }
     }
 
     /// Returns whether each request must pass [`check`](Self::check).
-    pub(super) fn is_cluster_closed(&self) -> bool {
-        self.is_cluster_closed
+    pub(super) fn is_required(&self) -> bool {
+        self.is_required
     }
 
     /// Returns whether the client must log in before its next command.

@@ -92,7 +92,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::Gateway;
 use crate::{
     server::peer::Newcomer,
-    service::{Caller, Identity, Protocol, budget::Usage},
+    service::{Identity, budget::Usage},
 };
 use backend::Backends;
 use connection::Connection;
@@ -156,17 +156,17 @@ impl Server {
         newcomer: Newcomer<'a>,
         stopping: CancellationToken,
     ) -> Connection<'a> {
-        let is_closed = self.gateway.service.keys().is_some();
-        let caller = Caller::new(&socket, Protocol::Redis);
+        let caller = newcomer.caller;
+        let needs_login = self.gateway.service.keys().is_some() || caller.refusal().is_some();
         let origin = Origin::new(newcomer.visit.id as i64, &socket);
         let session = Session::new(&self.gateway, &self.sentinel, origin);
 
         // A client that has not logged in may not fill a backlog.
         let mut link = Link::new(socket, Usage::new(newcomer.account.clone()));
-        link.reads_ahead = !is_closed;
+        link.reads_ahead = !needs_login;
 
         let context = Context::new(&self.gateway, &self.backends, link, session, stopping);
-        let login = Login::new(caller, newcomer.visit, newcomer.pending_login, is_closed);
+        let login = Login::new(caller, newcomer.visit, newcomer.pending_login, needs_login);
         Connection::new(context, login, &self.dispatcher, newcomer.visit)
     }
 }

@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use super::RETRY_AFTER;
 use crate::{
     server::peer::Newcomer,
-    service::{Caller, Identity, Protocol, RpcConnection, Service, budget::Reserved},
+    service::{Caller, Identity, RpcConnection, Service, budget::Reserved},
 };
 use conversation::{Limits, serve_requests};
 
@@ -59,7 +59,7 @@ pub(super) async fn serve(
     relays: &Semaphore,
     stopping: CancellationToken,
 ) -> io::Result<()> {
-    let caller = Caller::new(&socket, Protocol::Rpc);
+    let caller = newcomer.caller;
 
     // A member may have mistaken this port for the peer port, so send it there. A closed member tells that address
     // only over TLS.

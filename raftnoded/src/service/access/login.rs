@@ -49,14 +49,18 @@ impl Logins {
 
     /// Returns the claim of a caller, or `None` if it has all rights anyway.
     ///
-    /// A client of a closed cluster needs TLS and a token. An etcd client may have a certificate instead.
+    /// A client of a closed cluster needs TLS and a token. An etcd client may have a certificate instead. A client of an
+    /// open cluster needs only an account that the member serves.
     pub(crate) fn examine(
         &self,
         caller: Caller,
         token: Option<Result<Token, InvalidToken>>,
     ) -> Result<Option<Claim>, Error> {
         let Some(keys) = &self.node.keys else {
-            return Ok(None);
+            return match caller.refusal {
+                Some(refusal) => Err(unauthenticated(&refusal.to_string())),
+                None => Ok(None),
+            };
         };
 
         // A missing encryption or token is not audited as a failed login, because probes look for a server like that.

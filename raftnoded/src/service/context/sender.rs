@@ -6,6 +6,7 @@ use common::{
     token::{KeyHash, TokenId},
     transport::Socket,
 };
+use raftnoded_base::process::owners::Refusal;
 use strum::{IntoStaticStr, VariantArray};
 
 /// The protocol of a client.
@@ -34,10 +35,11 @@ pub(crate) struct Caller {
     pub(in crate::service) is_encrypted: bool,
     /// The key of its certificate. Members have one, and etcd clients may.
     pub(in crate::service) key: Option<KeyHash>,
+    pub(in crate::service) refusal: Option<Refusal>,
 }
 
 impl Caller {
-    pub(crate) fn new(socket: &Socket, protocol: Protocol) -> Self {
+    pub(crate) fn new(socket: &Socket, protocol: Protocol, refusal: Option<Refusal>) -> Self {
         let peer = socket.peer();
         let peer = peer.filter(|_| matches!(protocol, Protocol::Rpc | Protocol::Etcd));
         Self {
@@ -45,7 +47,13 @@ impl Caller {
             protocol,
             is_encrypted: matches!(socket, Socket::Tls(_)),
             key: peer.map(|peer| peer.key()),
+            refusal,
         }
+    }
+
+    /// Returns why an open member does not serve the account that the connection belongs to.
+    pub(crate) fn refusal(self) -> Option<Refusal> {
+        self.refusal
     }
 
     /// Returns whether it has sent a certificate.

@@ -11,7 +11,7 @@ use common::{
 use raftnoded_base::{
     engine::{Batch, Engine, Memory},
     limits::Scale,
-    process::{disk::Disk, memory},
+    process::{disk::Disk, memory, owners::OwnerCheck},
     tls::{Keys, Origin},
     wal,
 };
@@ -95,7 +95,8 @@ async fn found_cluster(node: &LocalNode, path: &Path) -> (Replica, PeerServer) {
         token: None,
         state: NodeState::Starting,
     };
-    let peers = PeerServer::start(listener, info, None, Arc::clone(&node.required)).unwrap();
+    let required = Arc::clone(&node.required);
+    let peers = PeerServer::start(listener, info, None, OwnerCheck::default(), required).unwrap();
 
     let options = wal::Options {
         segment_bytes: 4 << 20,
@@ -290,6 +291,7 @@ async fn a_closed_cluster_needs_tls_and_the_token_of_a_client() {
             protocol: Protocol::Http,
             is_encrypted,
             key: None,
+            refusal: None,
         };
         logins.examine(caller, kind.map(|kind| Ok(Token::generate(kind, ca))))
     };
