@@ -14,7 +14,7 @@
 //! | --- | --- |
 //! | a command was cut before it changed anything | It runs again alone, so that all its steps see one state. |
 //! | a read is too large for one request | It runs [on one state of this member](super::large_read). |
-//! | a read returns more than [`MAX_COMMAND_BYTES`](raftnoded_base::limits::MAX_COMMAND_BYTES) | It gets an error, and the next commands still run. |
+//! | a read returns more than [`MAX_COMMAND_BYTES`] | It gets an error, and the next commands still run. |
 //! | the read of a collection is too large | It [runs again](super::large_read) with a higher limit. |
 //! | a full cluster rejects a request | The command runs alone, because reads and deletes must still work. |
 //! | a removal is too large | It runs [in parts](super::shrink). Its work has ended the request, so the order holds. |
@@ -37,6 +37,7 @@ use common::{
     protocol::{Run, StepResult},
     types::MAX_DELETE_BYTES,
 };
+use raftnoded_base::limits::MAX_COMMAND_BYTES;
 
 use super::{
     context::Context,
@@ -221,7 +222,11 @@ impl Fetcher {
         // Boxed to keep the connection's future small.
         let steps = self.steps[command].to_vec();
         let results = Box::pin(large_read::read_large(context, steps)).await?;
-        let fits = large_read::exceeded_limit(&results).is_none();
+
+        // The limit of a large read grows with the scale, but that of a command does not.
+        let bytes: u64 = results.iter().map(StepResult::size).sum();
+        let fits =
+            large_read::exceeded_limit(&results).is_none() && bytes <= MAX_COMMAND_BYTES as u64;
         if fits {
             self.results.0 = results.into();
         }
