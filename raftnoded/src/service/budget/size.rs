@@ -58,6 +58,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::CacheInfos(all) => all.len(),
         QueryReply::Leases(page) => page.leases.len(),
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
+        QueryReply::UserDatabases(all) => all.len(),
         QueryReply::Steps(reply) => reply.results.len(),
         QueryReply::Elements(page) => page.elements.len(),
         QueryReply::Browsed(page) => page.items.len(),
@@ -65,6 +66,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Entry(_)
         | QueryReply::LargeHashes(_)
         | QueryReply::Settings(_)
+        | QueryReply::ClusterSettings(_)
         | QueryReply::SettingsPreview(_)
         | QueryReply::Count(_)
         | QueryReply::Namespace(_)

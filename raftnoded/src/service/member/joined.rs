@@ -129,6 +129,7 @@ impl Joined {
         let rehearsals =
             Rehearsals::new(settings, &replica, &local.scripts, &permits, &cache_reads);
         let writes = Writes::new(
+            node,
             settings,
             lifecycle,
             &replica,

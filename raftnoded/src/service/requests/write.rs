@@ -35,7 +35,9 @@ use super::{
 use crate::service::{
     access::{audit::AuditLog, need::Need, permit::Permits},
     budget::{Budget, RETRY_AFTER, overloaded},
-    context::{call::Call, lifecycle::Lifecycle, replica::Replica, settings::Settings},
+    context::{
+        call::Call, lifecycle::Lifecycle, node::LocalNode, replica::Replica, settings::Settings,
+    },
     limits::check_size,
     routing::route::Router,
     rules::{self, Cost, Prerequisite, Shape},
@@ -44,6 +46,7 @@ use crate::service::{
 
 /// Runs writes.
 pub(crate) struct Writes {
+    node: Arc<LocalNode>,
     settings: Arc<Settings>,
     lifecycle: Arc<Lifecycle>,
     replica: Arc<Replica>,
@@ -62,6 +65,7 @@ impl Writes {
         reason = "a part gets each part that it uses"
     )]
     pub(crate) fn new(
+        node: &Arc<LocalNode>,
         settings: &Arc<Settings>,
         lifecycle: &Arc<Lifecycle>,
         replica: &Arc<Replica>,
@@ -74,6 +78,7 @@ impl Writes {
         large_changes: &Arc<LargeChanges>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            node: Arc::clone(node),
             settings: Arc::clone(settings),
             lifecycle: Arc::clone(lifecycle),
             replica: Arc::clone(replica),
