@@ -25,7 +25,7 @@ async fn a_flag_stays_until_it_is_forgotten_and_a_variable_until_it_is_removed()
         let _running = super::Killed(started.expect("raftnoded starts"));
         let client = client_of(cluster.address(0));
         wait_for("the member serves", async || {
-            client.put("default", "k", "v").await.ok()
+            client.namespace("default").put("k", "v").await.ok()
         })
         .await;
         [&flagged, &declared].map(|address| TcpStream::connect(address).is_ok())
@@ -35,9 +35,9 @@ async fn a_flag_stays_until_it_is_forgotten_and_a_variable_until_it_is_removed()
     let other = Some(("RAFTNODED_MAX_IN_FLIGHT", "100"));
     for (flags, variable, expected) in [
         (&["--redis-listen", &flagged][..], port, [true, true]),
-        (&["--slow-request", "2s"], None, [true, true]),
-        (&[], other, [true, false]),
-        (&["--forget", "redis-listen"], other, [false, false]),
+        (&["--slow-request", "2s"][..], None, [true, true]),
+        (&[][..], other, [true, false]),
+        (&["--forget", "redis-listen"][..], other, [false, false]),
     ] {
         let open = open_ports(flags, variable).await;
         assert_eq!(open, expected, "{flags:?} {variable:?}");
@@ -61,7 +61,11 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
     ];
     let mut cluster = Cluster::single(&flags).await;
     let client = cluster.client().await;
-    client.put("sessions", "anna", "here").await.expect("put");
+    client
+        .namespace("sessions")
+        .put("anna", "here")
+        .await
+        .expect("put");
     let stored = wait_for("the flags are stored", async || {
         let stored = client.read(GetClusterSettings, Consistency::Linearizable);
         stored
@@ -101,7 +105,11 @@ async fn a_new_limit_reaches_the_open_connections_of_all_members() {
     let (client, follower) = (cluster.client().await, cluster.follower().await);
     let mut redis = Client::connect(cluster.address(follower));
     assert_eq!(set(&mut redis, 1), "OK");
-    client.put("default", "k", "v").await.expect("put");
+    client
+        .namespace("default")
+        .put("k", "v")
+        .await
+        .expect("put");
 
     let change = async |value: &str| {
         let arguments = ["settings", "set", "--max-value-bytes", value];
@@ -112,7 +120,11 @@ async fn a_new_limit_reaches_the_open_connections_of_all_members() {
 
     change("12MiB").await;
     wait_for("the client may send more", async || {
-        client.put("default", "k", vec![b'x'; 12 * MIB]).await.ok()
+        client
+            .namespace("default")
+            .put("k", vec![b'x'; 12 * MIB])
+            .await
+            .ok()
     })
     .await;
     assert_eq!(set(&mut redis, 12 * MIB), "OK");
