@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Actions, Command, Effects, ExpiringWrite, Fault, Outcome, Run, RunReply, Step, StepResult,
-        StepsReply, TypedPut,
+        Actions, Command, Effects, ExpiringWrite, Fault, Lookup, Outcome, Run, RunReply, Step,
+        StepResult, StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
@@ -317,8 +317,15 @@ pub fn read_large(
     let mut results = Vec::with_capacity(steps.len());
     let mut bytes = 0;
     for step in steps {
-        // The meter limits only the elements of collections.
         let result = as_result(read(state, step, now).and_then(|result| {
+            // A lookup has counted its elements, but no value and no bits. A get has only the limit of all results.
+            if let Step::Lookup(lookup) = step
+                && (matches!(lookup.operation, Lookup::Bits(_))
+                    || !matches!(result, StepResult::Found(_)))
+            {
+                meter.hold(0, result.size())?;
+            }
+
             bytes += result.size();
             check_limit(bytes, max_large_read(scale))?;
             Ok(result)
