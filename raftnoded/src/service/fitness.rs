@@ -213,6 +213,15 @@ impl Fitness {
         }
     }
 
+    /// Waits until the state has had everything that was committed, for the first time since the start.
+    pub(crate) async fn caught_up(&self) {
+        let has_caught_up =
+            |verdict: &Option<Unfit>| !matches!(verdict, Some(Unfit::Starting | Unfit::Stopping));
+
+        // The sender is in `self`.
+        let _ = self.verdict.subscribe().wait_for(has_caught_up).await;
+    }
+
     /// Returns why this member is unfit, if it is.
     pub(crate) fn unfit(&self) -> Option<Unfit> {
         let verdict = *self.verdict.borrow();

@@ -13,8 +13,8 @@ use crate::service::{
     context::{
         call::Call, node::LocalNode, replica::Replica, sender::Identity, settings::Settings,
     },
+    fitness::Fitness,
     requests::write::Writes,
-    routing::catch_up::CatchUp,
 };
 
 /// The pause after a failed attempt.
@@ -27,7 +27,7 @@ pub(crate) struct SettingsExchange {
     node: Arc<LocalNode>,
     replica: Arc<Replica>,
     settings: Arc<Settings>,
-    catch_up: Arc<CatchUp>,
+    fitness: Arc<Fitness>,
     writes: Arc<Writes>,
 }
 
@@ -36,23 +36,21 @@ impl SettingsExchange {
         node: &Arc<LocalNode>,
         replica: &Arc<Replica>,
         settings: &Arc<Settings>,
-        catch_up: &Arc<CatchUp>,
+        fitness: &Arc<Fitness>,
         writes: &Arc<Writes>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node: Arc::clone(node),
             replica: Arc::clone(replica),
             settings: Arc::clone(settings),
-            catch_up: Arc::clone(catch_up),
+            fitness: Arc::clone(fitness),
             writes: Arc::clone(writes),
         })
     }
 
     /// Returns when the cluster has a value for each flag. That may take until the end of an upgrade.
     pub(crate) async fn run(self: Arc<Self>) {
-        while self.catch_up.wait().await.is_err() {
-            tokio::time::sleep(PAUSE).await;
-        }
+        self.fitness.caught_up().await;
         self.settings.set_known();
 
         while self.store_flags().await.is_err() {
