@@ -19,7 +19,9 @@ async fn a_flag_stays_until_it_is_forgotten_and_a_variable_until_it_is_removed()
         let mut command = cluster.members()[0].command();
         let started = command
             .args(flags)
+            .env_remove("RAFTNODED_ELECTION_TIMEOUT")
             .envs(variable)
+            .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
         let _running = super::Killed(started.expect("raftnoded starts"));
@@ -92,7 +94,7 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
         .await;
 
     let backup = cluster.save_backup().await;
-    let mut restored = Cluster::prepare(1, &[]);
+    let mut restored = Cluster::single(&[]).await;
     restored.restore(&backup).await;
     let client = restored.client().await;
     let found = client.read(GetClusterSettings, Consistency::Linearizable);
@@ -101,7 +103,8 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
 
 #[tokio::test]
 async fn a_new_limit_reaches_the_open_connections_of_all_members() {
-    let cluster = Cluster::start(&[]).await;
+    // With little memory, a request of 4 MiB exceeds the first limit of a connection.
+    let cluster = Cluster::start(&["--max-memory", "256MiB"]).await;
     let (client, follower) = (cluster.client().await, cluster.follower().await);
     let mut redis = Client::connect(cluster.address(follower));
     assert_eq!(set(&mut redis, 1), "OK");
@@ -118,17 +121,18 @@ async fn a_new_limit_reaches_the_open_connections_of_all_members() {
         cluster.synced(follower).await;
     };
 
-    change("12MiB").await;
-    wait_for("the client may send more", async || {
-        client
-            .namespace("default")
-            .put("k", vec![b'x'; 12 * MIB])
-            .await
-            .ok()
+    change("4MiB").await;
+    wait_for("the follower forwards more", async || {
+        (set(&mut redis, 4 * MIB) == "OK").then_some(())
     })
     .await;
-    assert_eq!(set(&mut redis, 12 * MIB), "OK");
+    wait_for("the client sends more", async || {
+        let default = client.namespace("default");
+        default.put("k", vec![b'x'; 4 * MIB]).await.ok()
+    })
+    .await;
 
     change("default").await;
+    let mut redis = Client::connect(cluster.address(follower));
     assert!(set(&mut redis, MIB + 1).contains("--max-value-bytes"));
 }
