@@ -127,15 +127,16 @@ impl Remembered {
         self.options.clone().filter(|name| !SHARED.contains(&name))
     }
 
-    /// Refuses a start with flags that omits one which lets strangers in. The operator may have removed it to lock them
-    /// out, or may rely on it, and both guesses could do harm.
+    /// Refuses a start that omits a setting which lets strangers in. The operator may have removed it to lock them out, or
+    /// may rely on it, and both guesses could do harm. Only a start without any settings keeps such a flag.
     pub(crate) fn check_omitted(&self, given: &Options) -> Result<(), Failure> {
         let names = given.names();
         for (name, is_on) in [
             ("insecure", self.options.insecure == Some(true)),
             ("cors", self.options.cors.is_some()),
         ] {
-            if is_on && !names.contains(name) && !are_neutral(&names) {
+            let may_be_removed = self.declared.contains(name) || !are_neutral(&names);
+            if is_on && !names.contains(name) && may_be_removed {
                 let reason = format!(
                     "the last start had this setting, which gives others access. Give it again to keep it, or add \
                      --forget {name}"
@@ -280,5 +281,9 @@ mod tests {
             assert_eq!(checked.is_err(), is_refused, "{flags}");
             assert_eq!(stored.options.insecure.is_some(), is_kept, "{flags}");
         }
+
+        // The last line of a file may have been deleted.
+        let stored = after(&[("", "insecure = true"), ("", "")]);
+        assert!(stored.check_omitted(&options("")).is_err());
     }
 }

@@ -203,6 +203,12 @@ async fn a_subscriber_gets_messages_only_from_databases_that_it_may_read() {
     ];
     assert_eq!(writer.redis(&commands).await, "+OK\r\n:0\r\n+OK\r\n:1\r\n");
 
+    // The name of the channel is for those who may read the subscriber's own database.
+    let guest = user(&cluster, "guest", &["read:1"]);
+    let mut guest = Connections::open(&address, &guest).await;
+    assert_eq!(guest.redis(&["PUBSUB CHANNELS"]).await, "*0\r\n");
+    assert!(writer.redis(&["PUBSUB CHANNELS"]).await.contains("k-1"));
+
     let received = ada.redis(&["UNSUBSCRIBE"]).await;
     assert!(
         received.contains("public") && !received.contains("secret"),

@@ -2,13 +2,17 @@
 //!
 //! A client is disconnected if it has missed a message, or if the member is unfit. So it never waits in vain.
 
-use std::io;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use bytes::Bytes;
 use common::{
-    protocol::{Message, TopicKind},
+    protocol::{ListTopics, Message, TopicKind},
     types::MAX_KEY_BYTES,
 };
+use futures::future::try_join_all;
 use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES};
 use raftnoded_state::{
     hub::{Lost, Subscriber, Topic, joint_space},
@@ -82,7 +86,7 @@ pub(super) async fn subscribe(
 
         // A user who may read only the sources gets a namespace without a name, where nobody publishes.
         let namespace = if has_topic {
-            space_for(context, &databases, &prefix_of(kind, &name))
+            joint_space(&shared_with(context, &databases, &prefix_of(kind, &name)))
         } else {
             String::new()
         };
@@ -101,24 +105,27 @@ pub(super) async fn subscribe(
     Ok(Reply::Several(replies))
 }
 
-/// Returns the space for a subscription to channels with a prefix, which the user may read in the selected namespace.
+/// Returns the namespaces whose channels with a prefix a client shares. The first is the selected one, where its user may
+/// read them.
 ///
-/// A channel of Redis belongs to no database. So a subscriber in one of the numbered `databases` gets the messages of all
+/// A channel of Redis belongs to no database. So a client in one of the numbered `databases` shares the channels of all
 /// that it may read. Any other namespace has its channels to itself.
-fn space_for(context: &Context<'_>, databases: &[String], prefix: &[u8]) -> String {
+fn shared_with<'a>(
+    context: &'a Context<'_>,
+    databases: &'a [String],
+    prefix: &[u8],
+) -> Vec<&'a str> {
     let selected = &context.session.settings.namespace;
     if !databases.contains(selected) {
-        return selected.clone();
+        return vec![selected.as_str()];
     }
 
     let (service, sender) = (context.service(), context.sender());
-    let readable = databases
+    let others = databases
         .iter()
-        .filter(|name| *name == selected || service.may_read(sender, name, prefix));
-    let mut namespaces: Vec<&str> = readable.map(String::as_str).collect();
-    namespaces.sort_unstable();
-    namespaces.dedup();
-    joint_space(&namespaces)
+        .filter(|name| *name != selected && service.may_read(sender, name, prefix));
+    let others = BTreeSet::from_iter(others.map(String::as_str));
+    std::iter::once(selected.as_str()).chain(others).collect()
 }
 
 /// Returns whether a subscription gets the messages of clients, and the sources that its user may read.
@@ -283,7 +290,22 @@ pub(super) async fn census(
 
     let expected = list.names.as_ref().map_or(MAX_COMMAND_BYTES / 2, |_| bytes);
     let _reserved = context.reserve(expected).await?;
-    let counts = service.census().count_subscribers(&list).await?;
+    // Without names, each namespace lists only its own subscribers.
+    let databases = context.session.databases.all();
+    let namespaces = match list.names {
+        Some(_) => vec![list.namespace.as_str()],
+        None => shared_with(context, &databases, &prefix),
+    };
+    let lists = Vec::from_iter(namespaces.into_iter().map(|namespace| ListTopics {
+        namespace: namespace.to_owned(),
+        ..list.clone()
+    }));
+    let counting = Vec::from_iter(
+        lists
+            .iter()
+            .map(|list| service.census().count_subscribers(list)),
+    );
+    let counts = BTreeMap::from_iter(try_join_all(counting).await?.into_iter().flatten());
     if let Some(mut pattern) = pattern {
         let mut channels = Vec::new();
         for name in counts.into_keys() {

@@ -40,7 +40,8 @@ const LIST_BYTES: usize = 8 << 20;
 /// Separates the namespaces in the name of a space. No name of a namespace has it.
 const SEPARATOR: &str = ",";
 
-/// Returns the space that gets the messages of all these namespaces, which must differ.
+/// Returns the space that gets the messages of all these namespaces, which must differ. The first one is that of its
+/// subscribers.
 pub fn joint_space(namespaces: &[&str]) -> String {
     namespaces.join(SEPARATOR)
 }
@@ -378,9 +379,22 @@ impl Channels {
     }
 
     /// Returns topics with the number of their subscribers: at most about 8 MiB. A name appears once for each space.
+    ///
+    /// A name may be a secret. So a list without names has only the topics of subscribers that are in its namespace.
     pub fn topics(&self, list: &ListTopics) -> Vec<(Bytes, u64)> {
         let state = self.0.state.lock();
-        let spaces = state.spaces.of(&list.namespace);
+        let is_listed = |name: &&Arc<str>| {
+            list.names.is_some() || name.split(SEPARATOR).next() == Some(list.namespace.as_str())
+        };
+        let names = state
+            .spaces
+            .by_namespace
+            .get(&list.namespace)
+            .into_iter()
+            .flatten();
+        let spaces = names
+            .filter(is_listed)
+            .filter_map(|name| state.spaces.by_name.get(name));
         let all = spaces.flat_map(|space| space.list(list));
         let mut bytes = 0;
         let fitting = all.take_while(|(name, _)| {

@@ -8,7 +8,7 @@ use common::types::FeatureLevel;
 use raftnoded_base::engine::EngineError;
 
 use super::access;
-use crate::state_machine::derived::history;
+use crate::state_machine::derived::{history, queues};
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::{keys::Key, namespace, record};
 use crate::state_machine::store::Store;
@@ -16,6 +16,7 @@ use crate::state_machine::store::Store;
 pub(crate) fn raise(store: &mut Store<'_>, to: FeatureLevel) -> Result<FeatureLevel, EngineError> {
     if to > store.level {
         let had_histories = store.has(Feature::Histories);
+        let had_queues = store.has(Feature::LockQueues);
         store.level = to;
         record::put(&mut store.batch, Key::Level, &to);
         // A new cluster starts at level 0, too.
@@ -24,6 +25,9 @@ pub(crate) fn raise(store: &mut Store<'_>, to: FeatureLevel) -> Result<FeatureLe
             && let Some(space) = namespace::of_new_cluster(&store.batch)?
         {
             history::limits::start(store, &space);
+        }
+        if !had_queues && store.has(Feature::LockQueues) {
+            queues::enter_all(store)?;
         }
         access::pin_all_databases(store)?;
     }

@@ -18,8 +18,8 @@ use crate::state_machine::context::Context;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key};
-use crate::state_machine::layout::lease;
-use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::layout::record::{self, Life, scan};
+use crate::state_machine::layout::{entry::Found, lease, namespace};
 
 /// The record of a [`Key::Place`]: the hash of the lock, and the token.
 type PlaceRecord = (u128, u64);
@@ -28,16 +28,43 @@ type PlaceRecord = (u128, u64);
 pub(crate) fn enter(
     cx: &mut Context<'_>,
     (namespace, key): (&str, &[u8]),
-    lease: u64,
+    Place { token, lease }: Place,
 ) -> Result<(), EngineError> {
     if cx.has(Feature::LockQueues)
         && let Some(prefix) = lock_prefix(key, lease)
         && place_of(&cx.batch, lease)?.is_none()
     {
-        let (lock, token) = (hash(namespace, prefix), cx.index);
+        let lock = hash(namespace, prefix);
         cx.batch
             .put(Key::Queue(lock, token, lease).encode(), &[][..]);
         record::put(&mut cx.batch, Key::Place(lease), &(lock, token));
+    }
+    Ok(())
+}
+
+/// Gives places to the contenders of a state that has just got [`Feature::LockQueues`]. An election may last for months.
+pub(crate) fn enter_all(cx: &mut Context<'_>) -> Result<(), EngineError> {
+    let mut contenders = Vec::new();
+    for found in scan(&cx.batch, keys::all(keys::LEASED), false) {
+        let (encoded, _) = found?;
+        if let Key::Leased(lease, id, key) = Key::decode(&encoded)?
+            && lock_prefix(key, lease).is_some()
+            && let Some((name, _)) = namespace::by_id(&cx.batch, id)?
+        {
+            // A key that a large change has locked must not hold up the upgrade.
+            let entry = match Found::get(&cx.batch, Key::Entry(id, key)) {
+                Err(EngineError::Locked { .. }) => None,
+                entry => entry?,
+            };
+            if let Some(entry) = entry.filter(|entry| entry.head.life == Life::Lease(lease)) {
+                let token = entry.head.create_revision;
+                contenders.push((name, key.to_vec(), Place { token, lease }));
+            }
+        }
+    }
+
+    for (name, key, place) in contenders {
+        enter(cx, (&name, &key), place)?;
     }
     Ok(())
 }

@@ -246,8 +246,8 @@ pub fn restore_as(
     successor: &Successor,
 ) -> Result<Summary, SnapshotError> {
     let reader = read(stream)?;
-    let mut adapter = successor.adapter();
-    let adapt = |record| Ok(adapter.adapt(record));
+
+    let adapt = |record| Ok(successor.adapt(record));
     let (_, summary) = fill(reader, &successor.header, adapt, |records| {
         engine.replace(records)
     })?;
@@ -258,7 +258,7 @@ pub fn restore_as(
 fn fill(
     mut reader: SnapshotReader<impl Read>,
     header: &Header,
-    mut change: impl FnMut(Record) -> Result<Option<Record>, FormatError>,
+    change: impl Fn(Record) -> Result<Option<Record>, FormatError>,
     load: impl FnOnce(&mut dyn Iterator<Item = Result<Record, Aborted>>) -> Result<(), ReplaceError>,
 ) -> Result<(Header, Summary), SnapshotError> {
     // The engine knows nothing of the format. So it only learns that the source has aborted, and the reason stays here.
@@ -316,10 +316,9 @@ pub fn copy_as(
     let (mut encoder, first) = SnapshotEncoder::new(&successor.header).map_err(format)?;
     output.write_all(&first)?;
 
-    let mut adapter = successor.adapter();
     for record in &mut reader {
         let (key, value) = record.map_err(format)?;
-        if let Some((key, value)) = adapter.adapt((key[..].into(), value))
+        if let Some((key, value)) = successor.adapt((key[..].into(), value))
             && let Some(block) = encoder.push(&key, &value).map_err(format)?
         {
             output.write_all(&block)?;

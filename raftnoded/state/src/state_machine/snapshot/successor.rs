@@ -28,38 +28,22 @@ impl Successor {
         self.header.applied.map_or(0, |position| position.index)
     }
 
-    pub(super) fn adapter(&self) -> Adapter<'_> {
-        Adapter {
-            successor: self,
-            today: None,
-        }
-    }
-}
-
-/// Changes the records of one state. It must see them in key order, where the times precede the tokens.
-pub(super) struct Adapter<'a> {
-    successor: &'a Successor,
-    /// The TTL time that the old cluster would have now, if the new one will not count up to it.
-    today: Option<u64>,
-}
-
-impl Adapter<'_> {
     /// Returns a record for the new cluster, unless that omits it. A damaged one stays, and is reported when it is used.
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "other records have nothing to do with expiry"
     )]
-    pub(super) fn adapt(&mut self, (place, mut stored): Record) -> Option<Record> {
-        // Whoever asks for expired keys does not ask for expired rights.
-        let has_passed = |end: u64| self.today.is_some_and(|today| end <= today);
+    pub(super) fn adapt(&self, (place, mut stored): Record) -> Option<Record> {
         match Key::decode(&place) {
-            Ok(key @ Key::Token(_)) => {
+            // Tokens share their time with the keys, and whoever asks for expired keys does not ask for longer rights.
+            Ok(key @ Key::Token(_)) if self.keeps_expired => {
                 let token = record::decode::<TokenRecord>(key, &stored);
-                if token.is_ok_and(|token| token.ends.is_some_and(has_passed)) {
+                if token.is_ok_and(|token| token.ends.is_some()) {
                     return None;
                 }
             }
-            Ok(Key::Deadline(end, Due::Token(_))) if has_passed(end) => return None,
+            Ok(Key::Deadline(_, Due::Token(_))) if self.keeps_expired => return None,
+
             Ok(key @ Key::Epoch) => {
                 if let Ok(times) = record::decode(key, &stored) {
                     stored = record::encode(&self.adapt_times(times));
@@ -68,27 +52,22 @@ impl Adapter<'_> {
             _ => {}
         }
 
-        let Successor { date, survived, .. } = *self.successor;
         let record = schedule::paused((place, stored));
         Some(history::for_new_cluster(
             record,
-            self.successor.beyond(),
-            date,
-            survived,
+            self.beyond(),
+            self.date,
+            self.survived,
         ))
     }
 
-    fn adapt_times(&mut self, times: Times) -> Times {
+    fn adapt_times(&self, times: Times) -> Times {
         // A state of an earlier level does not say whether its date is certain, and it nearly always is.
         let mut outages = times.outages.unwrap_or(Outages {
             millis: 0,
             counts_next: true,
         });
-
-        if self.successor.keeps_expired {
-            outages.counts_next = false;
-            self.today = Some(times.ttl_time(times.epoch.clock(self.successor.date)));
-        }
+        outages.counts_next &= !self.keeps_expired;
 
         let outages = Some(outages);
         Times { outages, ..times }

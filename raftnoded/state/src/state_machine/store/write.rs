@@ -19,6 +19,7 @@
 //! code distinguishes the entry that is `found` from the one that is `live`.
 
 use bytes::Bytes;
+use common::protocol::Place;
 use common::types::{
     EventKind, Lifetime, MAX_LOCK_VALUE_BYTES, NamespaceSettings, Put, PutReply, Rejection,
     ValueType,
@@ -220,7 +221,8 @@ pub(crate) fn put(
     let stored = record::encode_entry(&head, &put.value);
     update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
     if let (Life::Lease(lease), None) = (life, live) {
-        queues::enter(store, (name, key), lease)?;
+        let token = store.index;
+        queues::enter(store, (name, key), Place { token, lease })?;
     }
     let patch = match &found {
         Some(old) if old.parts_id().is_some() => {

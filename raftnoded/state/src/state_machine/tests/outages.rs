@@ -144,12 +144,11 @@ fn a_backup_ages_unless_its_expired_keys_are_wanted() {
             store.epoch = today;
             store.lead(Certainty::Certain, true);
 
-            let expected = if keeps_expired {
-                UNCHANGED
-            } else {
-                AN_HOUR_LATER
+            let expected = match keeps_expired {
+                true => (UNCHANGED, 0),
+                false => (AN_HOUR_LATER, 1),
             };
-            assert_eq!((store.ttls(), store.tokens()), (expected, 1));
+            assert_eq!((store.ttls(), store.tokens()), expected);
         }
     }
 }

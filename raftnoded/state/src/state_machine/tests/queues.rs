@@ -95,3 +95,14 @@ fn an_old_log_creates_no_places() {
     enter(&mut store);
     assert_eq!(first(&store, "n", "job/"), None);
 }
+
+#[test]
+fn a_holder_from_before_the_upgrade_keeps_its_place() {
+    let mut store = start(5);
+    let holder = enter(&mut store);
+    enter(&mut store);
+
+    let key = contender_key(b"job/", holder.lease);
+    store.apply(&[raise(6), work(Delete::new("n", vec![key]))]);
+    assert_eq!(first(&store, "n", "job/"), Some(holder));
+}

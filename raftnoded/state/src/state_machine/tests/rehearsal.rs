@@ -39,7 +39,11 @@ impl Interpreter for Counter {
         Ok(())
     }
 
-    fn has_changes(&self, _: RangeInclusive<u64>, _: &BTreeSet<Scope>) -> bool {
+    fn has_changes(
+        &self,
+        _: RangeInclusive<u64>,
+        _: &BTreeSet<crate::state_machine::Scope>,
+    ) -> bool {
         self.has_changes
     }
 

@@ -157,7 +157,7 @@ proptest! {
 /// The layout is a disk format: these bytes may never change.
 #[test]
 fn layout_is_fixed() {
-    let cases: [(Key<'_>, &[u8]); 32] = [
+    let cases: [(Key<'_>, &[u8]); 33] = [
         (Key::Applied, b"\x00\x00"),
         (Key::Membership, b"\x00\x01"),
         (Key::Layout, b"\x00\x02"),
