@@ -181,6 +181,24 @@ async fn a_waiter_outwaits_a_holder_without_a_key_and_tells_the_watchers() {
 
 simulated!(a_waiter_outwaits_a_holder_without_a_key_and_tells_the_watchers);
 
+async fn a_waiter_follows_a_holder_whose_key_has_outlived_its_lease() {
+    let cluster = Cluster::single(&[]).await;
+    let space = cluster.client().await.namespace("default");
+    let holder = space.lock("l").await.expect("lock");
+    let mut waiter = pin!(space.lock("l").into_future());
+    let waited = timeout(Duration::from_secs(1), &mut waiter).await;
+    assert!(waited.is_err(), "the lock is held");
+
+    let persist = space.touch(holder.key().clone(), common::types::Lifetime::Forever);
+    persist.await.expect("touch");
+    holder.release().await.expect("release");
+
+    let next = timeout(DEFAULT_TIMEOUT * 2, waiter).await;
+    next.expect("the waiter notices").expect("lock");
+}
+
+simulated!(a_waiter_follows_a_holder_whose_key_has_outlived_its_lease);
+
 #[tokio::test]
 async fn a_holder_that_is_paused_for_too_long_loses_the_lock() {
     let cluster = Cluster::start(&[]).await;

@@ -435,13 +435,25 @@ impl Contender {
 
     /// Waits until the key of another contender has changed, or this one has lost its place.
     async fn gone(&self, other: Entry) -> Result<(), Error> {
-        let mut watch = self.namespace.watch_presence(other.key);
+        let mut watch = self.namespace.watch_presence(other.key.clone());
         let mut there = false;
         let lost = self.lease_lost();
-        tokio::pin!(lost);
+        // A new TTL takes the key from its lease without an event.
+        let detached = async {
+            loop {
+                tokio::time::sleep(RECHECK).await;
+                if let Ok(entry) = self.namespace.get(other.key.clone()).await
+                    && entry.and_then(|entry| entry.lease) != other.lease
+                {
+                    break;
+                }
+            }
+        };
+        tokio::pin!(lost, detached);
         loop {
             let item = tokio::select! {
                 () = &mut lost => return Err(self.lost_error()),
+                () = &mut detached => return Ok(()),
                 item = watch.next() => item?,
             };
             match item {

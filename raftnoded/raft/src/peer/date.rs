@@ -30,9 +30,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a member remembers a jump of the date, so that it can report it after an election.
 const JUMP_MEMORY: Duration = Duration::from_secs(60);
 
-/// How close the clocks of a majority must be to vouch for each other.
-const AGREEMENT: Duration = Duration::from_millis(500);
-
 /// The error of reading two clocks one after the other.
 const PRECISION: Duration = Duration::from_millis(1);
 
@@ -113,20 +110,22 @@ impl Clocks {
         reached.copied().unwrap_or(now.wall)
     }
 
+    fn majority_agrees(&self, now: Local) -> bool {
+        let date = self.date(now);
+        let agreeing = self
+            .dates(now)
+            .filter(|other| other.abs_diff(date) <= MAX_CLOCK_SKEW);
+        agreeing.count() >= quorum(self.voters)
+    }
+
     fn certainty(&self, now: Local) -> Certainty {
-        let (read, needed) = (self.readings.len(), quorum(self.voters));
-        if read < needed {
+        let read = self.readings.len();
+        if read < quorum(self.voters) {
             return Certainty::Unknown;
         }
 
         // With all clocks read, a single wrong one is outvoted.
-        let agrees = |date: Duration| {
-            let agreeing = self
-                .dates(now)
-                .filter(|other| other.abs_diff(date) <= AGREEMENT);
-            agreeing.count() >= needed
-        };
-        match read >= self.voters || agrees(self.date(now)) {
+        match read >= self.voters || self.majority_agrees(now) {
             true => Certainty::Certain,
             false => Certainty::Reached,
         }
@@ -152,12 +151,9 @@ impl Clocks {
         } else {
             "behind"
         };
-        let agreeing = self
-            .dates(now)
-            .filter(|it| it.abs_diff(date) <= MAX_CLOCK_SKEW);
-        let doubt = match agreeing.count() < quorum(self.voters) {
-            true => ", but no majority of the clocks agrees, so it may be right",
-            false => "",
+        let doubt = match self.majority_agrees(now) {
+            true => "",
+            false => ", but no majority of the clocks agrees, so it may be right",
         };
         let message = format!("its clock is {seconds:.0} s {side} the date of the cluster{doubt}");
         Some(Problem::new(ProblemCode::ClockSkew, message))

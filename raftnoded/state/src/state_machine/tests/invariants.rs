@@ -526,7 +526,7 @@ fn check_collection(walk: &Walk, record: &Record) {
             .cloned()
             .unwrap_or_default()
     };
-    let (mut named, ordered) = (section(collection::NAMED), section(collection::ORDERED));
+    let (mut named, mut ordered) = (section(collection::NAMED), section(collection::ORDERED));
     match record.kind {
         CollectionKind::List | CollectionKind::Stream => assert_eq!(named, []),
         CollectionKind::Bitmap => {
@@ -534,12 +534,17 @@ fn check_collection(walk: &Walk, record: &Record) {
             assert_eq!(start + last.len() as u64, record.counters.added);
         }
         CollectionKind::SortedSet => {
-            named.sort_by_key(|member| {
+            // The keys order the members only by the start of their names.
+            let rank = |member: &Element, length: usize| {
+                let name = member.name();
                 (
                     collection::sortable(member.score().unwrap()),
-                    member.name().to_vec(),
+                    name.slice(..length.min(name.len())),
                 )
-            });
+            };
+            assert!(ordered.is_sorted_by_key(|member| rank(member, collection::ORDERED_BYTES)));
+            named.sort_by_key(|member| rank(member, usize::MAX));
+            ordered.sort_by_key(|member| rank(member, usize::MAX));
             assert_eq!(named, ordered);
         }
         _ => assert_eq!(ordered, []),
@@ -611,7 +616,7 @@ fn check_sessions(walk: &Walk) {
     let mut due = BTreeMap::new();
     let mut replies = BTreeSet::new();
     for (id, session) in &walk.sessions {
-        let end = time::after(session.used, session.ttl);
+        let end = walk.times.ttl_time(time::after(session.used, session.ttl));
         assert!(session.due <= end && session.low >= 1, "session {id}");
         due.insert(*id, session.due);
         let window = (0..SESSION_WINDOW).filter(|ahead| session.saved >> ahead & 1 == 1);

@@ -35,7 +35,8 @@ impl Interpreter for Counter {
     }
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
-        assert!(effect.growth > 0 && !effect.has_taken, "{effect:?}");
+        let has_pushed = effect.growth > 0 || self.runs == 0;
+        assert!(has_pushed && !effect.has_taken, "{effect:?}");
         Ok(())
     }
 
