@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use common::types::Lifetime;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
@@ -189,11 +190,11 @@ async fn a_waiter_follows_a_holder_whose_key_has_outlived_its_lease() {
     let waited = timeout(Duration::from_secs(1), &mut waiter).await;
     assert!(waited.is_err(), "the lock is held");
 
-    let persist = space.touch(holder.key().clone(), common::types::Lifetime::Forever);
+    let persist = space.touch(holder.key().clone(), Lifetime::Forever);
     persist.await.expect("touch");
     holder.release().await.expect("release");
 
-    let next = timeout(DEFAULT_TIMEOUT * 2, waiter).await;
+    let next = timeout(DEFAULT_TIMEOUT, waiter).await;
     next.expect("the waiter notices").expect("lock");
 }
 

@@ -30,6 +30,10 @@ impl<'a> Excluded<'a> {
     }
 
     /// Returns `None` for a step that only reads, or that suits a key of any type.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "few steps depend on the type of a value"
+    )]
     fn by(step: &'a Step) -> Option<Self> {
         use ValueType::{Hash, Text};
 

@@ -29,10 +29,6 @@ impl Successor {
     }
 
     /// Returns a record for the new cluster, unless that omits it. A damaged one stays, and is reported when it is used.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "other records have nothing to do with expiry"
-    )]
     pub(super) fn adapt(&self, (place, mut stored): Record) -> Option<Record> {
         match Key::decode(&place) {
             // Tokens share their time with the keys, and whoever asks for expired keys does not ask for longer rights.
