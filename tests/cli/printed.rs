@@ -26,7 +26,7 @@ const PLACES: [&str; 8] = [
 ];
 
 /// Placeholders and their values. Other words in capitals are valid as they are.
-const VALUES: [(&str, &str); 12] = [
+const VALUES: [(&str, &str); 15] = [
     ("HOST:PORT", "127.0.0.1:1"),
     ("{address}", "127.0.0.1:1"),
     ("{first}", "127.0.0.1:1"),
@@ -34,6 +34,9 @@ const VALUES: [(&str, &str); 12] = [
     ("{target}", "--local"),
     ("{local}", "--local"),
     ("--{setting} {unit}", "--max-keys 1"),
+    ("settings set --{name}", "settings set --max-value-bytes"),
+    ("settings set {option}", "settings set --max-value-bytes"),
+    ("settings set {setting}", "settings set --max-value-bytes"),
     ("ORIGIN", "https://app.example"),
     ("SIZE", "1MiB"),
     ("TTL", "30s"),

@@ -9,7 +9,7 @@ use std::{
 
 use super::super::{put, single};
 use crate::harness::{
-    cluster::{Raftctl, Run, finish},
+    cluster::{Cluster, Raftctl, Run, finish},
     skip,
 };
 
@@ -55,7 +55,8 @@ async fn a_target_keeps_its_owner_and_its_mount() {
     if !probe.is_ok_and(|probe| probe.status.success()) {
         return skip("it needs root, unshare and setpriv");
     }
-    let (cluster, raftctl, direct) = single().await;
+    let cluster = Cluster::single(&["--insecure", "true"]).await;
+    let (raftctl, direct) = (cluster.raftctl(0), cluster.direct(0).await);
     put(&direct, "one/db/a", "1").await;
     put(&direct, "two/db/a", "2").await;
     let folder = cluster.directory();

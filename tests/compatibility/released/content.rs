@@ -13,7 +13,7 @@ pub(super) const PARTS: [&str; 2] = ["snapshot", "tail"];
 
 const DAY: u64 = 24 * 3600;
 
-/// The cluster's clock stops with the members, so this never expires. It is half a day from a whole number of
+/// The tests do not let the age of a fixture count, so this never expires. It is half a day from a whole number of
 /// days, so [`dump`] always rounds the remaining time to the same number.
 pub(super) const TTL: Duration = Duration::from_secs(30 * DAY + DAY / 2);
 

@@ -31,10 +31,20 @@ fn assert_recorded(release: &str, name: &str, member: &Member, dump: &str) {
 }
 
 /// Checks each replica, the stored replies, and that the cluster takes new writes.
-async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
+///
+/// The recorded tokens expire, so a restore with `--keep-expired` has none.
+async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>, has_tokens: bool) {
+    let recorded = released::read(release, &setup.fixture("content.jsonl"));
+    let lines = recorded.split_inclusive('\n');
+    let expected =
+        String::from_iter(lines.filter(|line| has_tokens || !line.starts_with(r#"{"token":"#)));
     for member in cluster.members() {
         let dump = content::dump(&connect(member).await, setup.closed).await;
-        assert_recorded(release, &setup.fixture("content.jsonl"), member, &dump);
+        assert!(
+            dump == expected,
+            "{} differs from {release}:\n{dump}",
+            member.name()
+        );
         if released::level(release) >= 1 && !setup.closed {
             let dump = collections::dump(member);
             assert_recorded(release, &setup.fixture("collections.txt"), member, &dump);
@@ -140,7 +150,7 @@ async fn killed_directories_open(setup: Setup<'_>) {
             let dump = history::dump(&client(first)).await;
             assert_recorded(release, &setup.fixture("history.jsonl"), first, &dump);
         }
-        check_content(&cluster, release, setup).await;
+        check_content(&cluster, release, setup, true).await;
         check_undos(first, release).await;
         match setup.closed {
             true => check_tokens(cluster.address(0)).await,
@@ -201,7 +211,7 @@ async fn backups_are_restored(store: &str) {
             let restored = finish(restore.arg(cluster.member(0).data()), None);
             assert_eq!(restored.code, 0, "{}", restored.stderr);
             cluster.start_all();
-            check_content(&cluster, release, setup).await;
+            check_content(&cluster, release, setup, false).await;
         }
     }
 }
