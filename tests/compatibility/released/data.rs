@@ -32,12 +32,12 @@ fn assert_recorded(release: &str, name: &str, member: &Member, dump: &str) {
 
 /// Checks each replica, the stored replies, and that the cluster takes new writes.
 ///
-/// The recorded tokens expire, so a restore with `--keep-expired` has none.
+/// The tokens with the label `laptop` expire, so a restore with `--keep-expired` lacks them.
 async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>, has_tokens: bool) {
     let recorded = released::read(release, &setup.fixture("content.jsonl"));
     let lines = recorded.split_inclusive('\n');
     let expected =
-        String::from_iter(lines.filter(|line| has_tokens || !line.starts_with(r#"{"token":"#)));
+        String::from_iter(lines.filter(|line| has_tokens || !line.contains(r#""label":"laptop""#)));
     for member in cluster.members() {
         let dump = content::dump(&connect(member).await, setup.closed).await;
         assert!(
