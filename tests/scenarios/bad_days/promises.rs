@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use ::redis::{Cmd, Value};
 use common::{
     Error, ErrorCode,
-    protocol::{Outcome, StepResult},
+    protocol::{Command, Outcome, StepResult},
     types::{Change, SetNamespace},
 };
 use rand::{RngExt, seq::IndexedRandom};
@@ -94,6 +94,8 @@ pub(super) async fn a_refused_command_changes_nothing(world: &mut World, conditi
         matches!(code, QuotaExceeded | ReadOnly | TooLarge)
     };
     match result {
+        // Each of these steps is a command of its own, so a limit may refuse only some.
+        Ok(_) if matches!(command, Command::Actions(_)) => {}
         Ok(Outcome::Ran(reply)) => {
             let mut results = reply.results.iter().flatten();
             let is_cut =
