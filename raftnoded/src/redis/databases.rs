@@ -28,7 +28,7 @@ impl Databases {
         }
     }
 
-    /// Returns those of a user who has databases of its own.
+    /// Returns the databases of a user who has a stored list.
     pub(crate) fn of_user(self, names: &[String]) -> Self {
         Self {
             of_user: names.into(),

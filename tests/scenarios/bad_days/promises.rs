@@ -94,7 +94,7 @@ pub(super) async fn a_refused_command_changes_nothing(world: &mut World, conditi
         matches!(code, QuotaExceeded | ReadOnly | TooLarge)
     };
     match result {
-        // Each of these steps is a command of its own, so a limit may refuse only some.
+        // These steps are separate commands, so a limit may refuse only some.
         Ok(_) if matches!(command, Command::Actions(_)) => {}
         Ok(Outcome::Ran(reply)) => {
             let mut results = reply.results.iter().flatten();

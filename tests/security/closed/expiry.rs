@@ -1,4 +1,4 @@
-//! What has expired stays expired, after a restart and after a restore.
+//! Expired keys and tokens do not return after a restart or a restore.
 
 use std::time::{Duration, Instant};
 

@@ -23,7 +23,7 @@ pub struct Successor {
 }
 
 impl Successor {
-    /// Returns the revision of its first state. All of its own changes have higher ones.
+    /// Returns the revision of its first state. Each later change has a higher revision.
     pub fn beyond(&self) -> u64 {
         self.header.applied.map_or(0, |position| position.index)
     }
