@@ -26,6 +26,16 @@ impl ClusterSettings {
         }
     }
 
+    /// Gives the missing values their defaults.
+    #[must_use]
+    pub fn or_defaults(self) -> Self {
+        Self {
+            redis_databases: Some(self.redis_databases()),
+            max_value_bytes: Some(self.max_value_bytes()),
+            auto_create_namespaces: Some(self.auto_create_namespaces()),
+        }
+    }
+
     /// Returns the namespaces of the first Redis databases, or the default.
     pub fn redis_databases(&self) -> Vec<String> {
         let default = || vec!["default".to_owned()];

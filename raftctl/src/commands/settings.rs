@@ -25,7 +25,7 @@ pub(crate) enum Command {
 #[derive(clap::Args, Debug)]
 #[group(required = true, multiple = true)]
 pub(crate) struct SetArgs {
-    /// Namespaces of the Redis databases 0, 1, 2, ... Open connections keep their databases [default: default]
+    /// Namespaces of the Redis databases 0, 1, 2, ... [default: default]
     #[arg(long, value_name = "NS,...", value_delimiter = ',')]
     redis_databases: Option<Vec<String>>,
     /// Maximum size of a value, up to 32MiB [default: 1MiB]
@@ -56,11 +56,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     match command {
         Command::Show => {
             let stored = client.read(GetClusterSettings, Default::default()).await?;
-            invocation.output.print(&record(&ClusterSettings {
-                redis_databases: Some(stored.redis_databases()),
-                max_value_bytes: Some(stored.max_value_bytes()),
-                auto_create_namespaces: Some(stored.auto_create_namespaces()),
-            }))
+            invocation.output.print(&record(&stored.or_defaults()))
         }
         Command::Set(args) => {
             let settings = ClusterSettings {

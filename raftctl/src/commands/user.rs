@@ -46,8 +46,7 @@ pub(crate) enum Command {
     },
     /// Change the grants or the Redis databases of a user
     ///
-    /// New grants apply at once, also to open connections, and move no database. New databases apply to new
-    /// connections.
+    /// The change applies at once, also to open connections. New grants move no database.
     #[command(after_help = GRANTS)]
     #[command(mut_arg("grants", |grants| grants.required(false).required_unless_present("databases")))]
     Set {

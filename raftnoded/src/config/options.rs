@@ -118,7 +118,7 @@ options! {
     #[arg(value_name = "HOST:PORT", overrides_with = "redis_listen")]
     redis_listen / "RAFTNODED_REDIS_LISTEN": String,
     /// Namespaces of the Redis databases 0, 1, 2, ... Other numbers select the namespace with that
-    /// name. The cluster keeps the first value, and "raftctl settings set" changes it [default: default]
+    /// name. Only for a new cluster; "raftctl settings set" changes it [default: default]
     #[arg(value_name = "NAMES")]
     redis_databases / "RAFTNODED_REDIS_DATABASES": Names,
     /// Websites that may use the HTTP API from a browser, such as `https://app.example`
@@ -178,7 +178,7 @@ options! {
     /// can lose acknowledged writes [default: always]
     #[arg(value_enum)]
     fsync / "RAFTNODED_FSYNC": Fsync = Fsync::Always,
-    /// Maximum size of a value, up to 32MiB. The cluster keeps the first value, and "raftctl settings set"
+    /// Maximum size of a value, up to 32MiB. Only for a new cluster; "raftctl settings set"
     /// changes it [default: 1MiB]
     #[arg(value_name = "SIZE")]
     max_value_bytes / "RAFTNODED_MAX_VALUE_BYTES": Size,
@@ -191,7 +191,7 @@ options! {
     /// Memory for recent changes, from which watchers can resume [default: 16MiB]
     #[arg(value_name = "SIZE")]
     watch_history / "RAFTNODED_WATCH_HISTORY": Size = Size(DEFAULT_WATCH_HISTORY),
-    /// Create a namespace when a key is put into it. The cluster keeps the first value, and "raftctl settings
+    /// Create a namespace when a key is put into it. Only for a new cluster; "raftctl settings
     /// set" changes it [default: true]
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_create_namespaces / "RAFTNODED_AUTO_CREATE_NAMESPACES": bool,

@@ -75,12 +75,15 @@ impl Node {
         } else if let Some(Peers(list)) = &self.config.peers {
             systemd::status("waits for the other members of --peers");
             match formation::form(&self.peers, list).await {
-                Ok(formed) => Membership {
-                    keys: formed.keys,
-                    founders: formed.founders,
-                    peers: list.iter().map(|(_, address)| address.clone()).collect(),
-                    ..Membership::new(formed.cluster_id, formed.node_id)
-                },
+                Ok(formed) => {
+                    self.service.settings().set_founder();
+                    Membership {
+                        keys: formed.keys,
+                        founders: formed.founders,
+                        peers: list.iter().map(|(_, address)| address.clone()).collect(),
+                        ..Membership::new(formed.cluster_id, formed.node_id)
+                    }
+                }
                 // The cluster knows this name with another data directory.
                 Err(FormationError::Wiped { name, id, .. }) if self.config.rejoin => {
                     tracing::info!(name, id, "joining as a new member in place of the old one");
@@ -97,6 +100,7 @@ impl Node {
         } else {
             // No setting names other members, so create a cluster of one at the latest feature level.
             self.directory.raise(SUPPORTED_LEVEL)?;
+            self.service.settings().set_founder();
             Membership::alone(rand::random())
         };
 

@@ -11,7 +11,7 @@ use super::{
 const COUNT: usize = 16;
 
 /// The databases of one user.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Databases {
     /// The namespaces of the first databases of the cluster.
     of_cluster: Arc<[String]>,

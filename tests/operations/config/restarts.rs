@@ -77,9 +77,9 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
     })
     .await;
 
-    // The first commands arrive while the member joins. Its own flag changes nothing.
+    // The first commands arrive while the member joins.
     let peer = cluster.members()[0].peer().to_owned();
-    let new = cluster.add(&["--join", &peer, "--redis-databases", "other"]);
+    let new = cluster.add(&["--join", &peer]);
     cluster.member(new).start();
     wait_for("the port is open", async || {
         TcpStream::connect(cluster.address(new)).ok()
@@ -89,9 +89,6 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
     let replies = redis.pipeline(&[command("select 1"), command("get anna")]);
     assert!(replies[1].contains("here"), "{replies:?}");
     assert_eq!(set(&mut redis, 2 * MIB), "OK");
-    cluster
-        .await_problem(new, ProblemCode::SettingIgnored, true)
-        .await;
 
     let backup = cluster.save_backup().await;
     let mut restored = Cluster::single(&[]).await;
@@ -99,6 +96,27 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
     let client = restored.client().await;
     let found = client.read(GetClusterSettings, Consistency::Linearizable);
     assert_eq!(found.await, Ok(stored));
+}
+
+#[tokio::test]
+async fn the_flag_of_a_member_that_joins_hides_no_data() {
+    let mut cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    let default = client.namespace("default");
+    default.put("anna", "here").await.expect("put");
+
+    let peer = cluster.members()[0].peer().to_owned();
+    let new = cluster.add(&["--join", &peer, "--redis-databases", "other"]);
+    cluster.member(new).start();
+    cluster
+        .await_problem(new, ProblemCode::SettingIgnored, true)
+        .await;
+
+    for member in [new, 0] {
+        let mut redis = Client::connect(cluster.address(member));
+        let replies = redis.pipeline(&[command("get anna")]);
+        assert!(replies[0].contains("here"), "{replies:?}");
+    }
 }
 
 #[tokio::test]

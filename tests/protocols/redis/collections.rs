@@ -63,6 +63,7 @@ async fn no_command_changes_a_hash_as_a_string_or_a_string_as_a_hash() {
         "SET hash x GET",
         "SET hash x GET EXAT 2100000000",
         "GETDEL hash",
+        "BITOP NOT inverted hash",
         "GETEX hash EX 100",
         "GETEX hash EXAT 2100000000",
         "HSET text b 2",

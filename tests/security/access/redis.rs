@@ -7,7 +7,7 @@ use tokio::{
 };
 
 use super::{Connections, start, user};
-use crate::harness::cluster::DEFAULT_TIMEOUT;
+use crate::harness::cluster::{DEFAULT_TIMEOUT, wait_for};
 
 #[tokio::test]
 async fn a_script_needs_its_own_grant_and_those_of_its_keys() {
@@ -214,4 +214,46 @@ async fn a_subscriber_gets_messages_only_from_databases_that_it_may_read() {
         received.contains("public") && !received.contains("secret"),
         "{received}"
     );
+}
+
+#[tokio::test]
+async fn open_connections_follow_the_grants_and_the_databases_of_their_user() {
+    let cluster = start().await;
+    let follower = cluster.follower().await;
+    let address = cluster.address(follower).to_owned();
+    let writer = user(&cluster, "writer", &["write:*"]);
+    let ada = user(&cluster, "ada", &["write:default", "write:other"]);
+    let change = |arguments: &str| {
+        let arguments = Vec::from_iter("user set ada".split(' ').chain(arguments.split(' ')));
+        let run = cluster.raftctl(follower).run(&arguments);
+        assert_eq!(run.code, 0, "{run:?}");
+    };
+
+    let socket = connect(&address, Some(&Credentials::new(ada.clone()))).await;
+    let mut socket = BufReader::new(socket.expect("connection"));
+    let request = format!("AUTH {}\r\nSUBSCRIBE news\r\nPING end\r\n", ada.reveal());
+    socket.write_all(request.as_bytes()).await.expect("request");
+    read_until(&mut socket, "end").await;
+
+    // The subscriber sends nothing more.
+    change("write:default write:other read:1");
+    wait_for(
+        "the subscriber gets a message from database 1",
+        async || {
+            let mut writer = Connections::open(&address, &writer).await;
+            let replies = writer.redis(&["SELECT 1", "PUBLISH news granted"]).await;
+            replies.ends_with(":1\r\n").then_some(())
+        },
+    )
+    .await;
+    read_until(&mut socket, "granted").await;
+
+    let mut by_number = Connections::open(&address, &ada).await;
+    let mut by_name = Connections::open(&address, &ada).await;
+    assert_eq!(by_number.redis(&["INCR visits"]).await, ":1\r\n");
+    assert_eq!(by_name.redis(&["SELECT default"]).await, "+OK\r\n");
+    change("--databases other");
+    cluster.synced(follower).await;
+    assert_eq!(by_number.redis(&["INCRBY visits 5"]).await, ":5\r\n");
+    assert_eq!(by_name.redis(&["INCR visits"]).await, ":2\r\n");
 }

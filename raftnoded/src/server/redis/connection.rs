@@ -13,7 +13,7 @@ use super::{
     dispatch::Dispatcher,
     limits::{ARGUMENT_BYTES, MAX_BYTES, MAX_STEPS},
     login::Login,
-    outcome::{Failed, Outcome},
+    outcome::{Failed, Outcome, aborted},
     pubsub,
     shedding::Shedding,
     steps::{Pending, add_permitted},
@@ -97,8 +97,14 @@ impl<'a> Connection<'a> {
         let login_deadline = Instant::now() + HELLO_TIMEOUT;
         let mut stopped = pin!(stopping.cancelled());
         let mut shedding = Shedding::new(self.context.service());
+        let mut followed = None;
 
         loop {
+            let revision = Some(self.context.service().settings().revision());
+            // Boxed to keep the connection's future small.
+            if revision != followed && Box::pin(self.follow_user()).await? {
+                followed = revision;
+            }
             parser.set_limit(self.follow_limits());
             let parsed = Parsed::take(&mut parser, &mut self.context.link.input);
             let may_have_more = parsed.is_full();
@@ -157,6 +163,22 @@ impl<'a> Connection<'a> {
                 return Ok(());
             }
         }
+    }
+
+    /// Gives the session and its subscriptions the current databases and grants of the user. Returns `false` if the user
+    /// is unknown.
+    async fn follow_user(&mut self) -> io::Result<bool> {
+        let context = &mut self.context;
+        let account = context.service().accounts().of(context.sender());
+        if self.login.is_needed() || (self.login.is_required() && account.is_none()) {
+            return Ok(false);
+        }
+
+        if context.session.log_in(account.as_deref()) {
+            let renewed = pubsub::renew(context).await;
+            renewed.map_err(|_| aborted("a subscription is no longer allowed"))?;
+        }
+        Ok(true)
     }
 
     /// Gives the session the current limits of the cluster. Returns the maximum size of a command.

@@ -37,6 +37,7 @@ pub(super) async fn subscribe(
 ) -> Outcome<Reply> {
     let service = context.service();
     let namespace = context.session.settings.namespace.clone();
+    let database = context.session.settings.database.clone();
 
     context.link.room().await?;
     let hub = match sentinel::are_events(names.iter().map(|name| (kind, name))) {
@@ -61,7 +62,7 @@ pub(super) async fn subscribe(
         if name.len() > MAX_KEY_BYTES {
             return Err(too_many().into());
         }
-        let (has_topic, sources) = check_subscription(context, kind, name).await?;
+        let (has_topic, sources) = check_subscription(context, &namespace, kind, name).await?;
         bytes += size_of_topic(name, sources.len());
         if bytes > MAX_SUBSCRIPTION_BYTES {
             return Err(too_many().into());
@@ -83,26 +84,58 @@ pub(super) async fn subscribe(
     for (name, (has_topic, sources)) in names.into_iter().zip(checked) {
         // Copy the name, because a slice of the request would keep its whole buffer.
         let name = Bytes::copy_from_slice(&name);
-
-        // A user who may read only the sources gets a namespace without a name, where nobody publishes.
-        let namespace = if has_topic {
-            joint_space(&shared_with(context, &databases, &prefix_of(kind, &name)))
-        } else {
-            String::new()
-        };
-        let topic = Topic {
-            namespace,
-            kind,
-            name: name.clone(),
-        };
+        let readable = has_topic.then_some(&namespace);
+        let topic = topic_in(context, &databases, readable, kind, name.clone());
 
         let own = &mut context.session.subscriptions;
-        own.add(topic, sources, || channels.subscriber());
+        own.add(topic, database.clone(), sources, || channels.subscriber());
         replies.push(own.confirm(kind, "subscribe", Some(name)));
         context.link.usage.pace().await;
     }
     context.hold_session();
     Ok(Reply::Several(replies))
+}
+
+/// Makes each subscription again, after the grants or the databases of the connection have changed. Fails if one is no
+/// longer allowed.
+pub(super) async fn renew(context: &mut Context<'_>) -> Outcome<()> {
+    let databases = context.session.databases.all();
+
+    for (kind, name, database) in context.session.subscriptions.all() {
+        let channels = context.service().hub()?.channels();
+        let namespace = context.session.databases.parse(&database)?;
+        let (has_topic, sources) = check_subscription(context, &namespace, kind, &name).await?;
+        let readable = has_topic.then_some(&namespace);
+        let topic = topic_in(context, &databases, readable, kind, name);
+
+        let own = &mut context.session.subscriptions;
+        own.add(topic, database, sources, || channels.subscriber());
+        if own.memory() > MAX_SUBSCRIPTION_BYTES {
+            return Err(aborted("the subscriptions exceed their limit").into());
+        }
+        context.link.usage.pace().await;
+    }
+    Ok(())
+}
+
+/// Returns the topic of a subscription in the `selected` namespace.
+///
+/// A user who may read only the sources has none. It gets a space without a name, where nobody publishes.
+fn topic_in(
+    context: &Context<'_>,
+    databases: &[String],
+    selected: Option<&String>,
+    kind: TopicKind,
+    name: Bytes,
+) -> Topic {
+    let prefix = prefix_of(kind, &name);
+    let shared = selected.map(|selected| shared_with(context, databases, selected, &prefix));
+
+    Topic {
+        namespace: joint_space(&shared.unwrap_or_default()),
+        kind,
+        name,
+    }
 }
 
 /// Returns the namespaces whose channels with a prefix a client shares. The first is the selected one, where its user may
@@ -111,11 +144,11 @@ pub(super) async fn subscribe(
 /// A channel of Redis belongs to no database. So a client in one of the numbered `databases` shares the channels of all
 /// that it may read. Any other namespace has its channels to itself.
 fn shared_with<'a>(
-    context: &'a Context<'_>,
+    context: &Context<'_>,
     databases: &'a [String],
+    selected: &'a String,
     prefix: &[u8],
 ) -> Vec<&'a str> {
-    let selected = &context.session.settings.namespace;
     if !databases.contains(selected) {
         return vec![selected.as_str()];
     }
@@ -131,11 +164,11 @@ fn shared_with<'a>(
 /// Returns whether a subscription gets the messages of clients, and the sources that its user may read.
 async fn check_subscription(
     context: &mut Context<'_>,
+    namespace: &str,
     kind: TopicKind,
     name: &Bytes,
 ) -> Outcome<(bool, Vec<Source>)> {
     let service = context.service();
-    let namespace = &context.session.settings.namespace;
     let prefix = prefix_of(kind, name);
     let mut sources = sources::of(&context.session.databases, namespace, kind, name);
 
@@ -294,7 +327,7 @@ pub(super) async fn census(
     let databases = context.session.databases.all();
     let namespaces = match list.names {
         Some(_) => vec![list.namespace.as_str()],
-        None => shared_with(context, &databases, &prefix),
+        None => shared_with(context, &databases, &list.namespace, &prefix),
     };
     let lists = Vec::from_iter(namespaces.into_iter().map(|namespace| ListTopics {
         namespace: namespace.to_owned(),

@@ -3,6 +3,7 @@
 use std::{future::pending, io, sync::Arc};
 
 use bytes::Bytes;
+use common::types::Grant;
 use raftnoded_base::limits::MAX_QUEUED_ARGUMENTS;
 use raftnoded_state::state_machine::Account;
 
@@ -42,6 +43,7 @@ pub(super) struct Session {
     pub(super) watched: Watched,
     pub(super) subscriptions: Subscriptions,
     pub(super) user: Option<String>,
+    grants: Vec<Grant>,
     pub(super) databases: Databases,
     /// Whether the member knew the settings of the cluster when it chose the databases.
     pub(super) has_databases: bool,
@@ -56,7 +58,9 @@ pub(super) struct Settings {
     pub(super) version: Version,
     /// A name that the client gave itself.
     pub(super) name: String,
-    /// The selected database.
+    /// The number or name of the selected database.
+    pub(super) database: Bytes,
+    /// Its namespace.
     pub(super) namespace: String,
     /// Whether caches ignore its reads: CLIENT NO-TOUCH.
     pub(super) no_touch: bool,
@@ -86,12 +90,14 @@ impl Session {
             settings: Settings {
                 version: Version::Two,
                 name: String::new(),
+                database: Bytes::from_static(b"0"),
                 namespace: databases.name(0),
                 no_touch: false,
                 no_evict: false,
             },
             closing: false,
             user: None,
+            grants: Vec::new(),
             databases,
             has_databases,
             sentinel: Arc::clone(sentinel),
@@ -102,17 +108,24 @@ impl Session {
         }
     }
 
-    /// Notes the user of the connection, and chooses its databases. They stay until the next login.
-    pub(super) fn log_in(&mut self, account: Option<&Account>) {
-        let is_first = self.settings.namespace == self.databases.name(0);
+    /// Notes the user of the connection, and chooses its databases. Returns whether those or the grants have changed.
+    pub(super) fn log_in(&mut self, account: Option<&Account>) -> bool {
         let settings = self.gateway.service.settings();
-        let own = account.map_or(&[][..], |account| &account.databases);
         self.has_databases = settings.are_known();
-        self.databases = settings.databases().of_user(own);
-        self.user = account.map(|account| account.name.clone());
-        if is_first {
-            self.settings.namespace = self.databases.name(0);
+
+        let own = account.map_or(&[][..], |account| &account.databases);
+        let databases = settings.databases().of_user(own);
+        let grants = account.map_or_else(Vec::new, |account| account.grants.clone());
+        let has_changed = databases != self.databases || grants != self.grants;
+
+        // A number may stand for another namespace now.
+        if let Ok(namespace) = databases.parse(&self.settings.database) {
+            self.settings.namespace = namespace;
         }
+        self.databases = databases;
+        self.grants = grants;
+        self.user = account.map(|account| account.name.clone());
+        has_changed
     }
 
     /// Returns the memory that the watched keys, the subscriptions and the transaction need, in bytes.

@@ -122,33 +122,27 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Adds those of a subscription that has none.
-    pub(super) fn add(&mut self, subscriber: &Subscriber, name: &Bytes, sources: Vec<Source>) {
+    /// Replaces those of a subscription. Returns how many it had. One that stays misses no message.
+    pub(super) fn replace(
+        &mut self,
+        subscriber: &Subscriber,
+        (kind, name): (TopicKind, &Bytes),
+        sources: Vec<Source>,
+    ) -> usize {
+        let subscription = (kind, name.clone());
+        let old = self.by_name.remove(&subscription).unwrap_or_default();
+
+        let mut new = Vec::new();
         for (topic, database) in sources {
             let names = self.by_topic.entry(topic.clone()).or_default();
             if names.is_empty() {
                 subscriber.add(&topic);
             }
             names.insert(name.clone(), database);
-            self.by_name
-                .entry((topic.kind, name.clone()))
-                .or_default()
-                .push(topic);
+            new.push(topic);
         }
-    }
 
-    /// Removes those of a subscription. Returns their number.
-    pub(super) fn remove(
-        &mut self,
-        subscriber: &Subscriber,
-        kind: TopicKind,
-        name: &Bytes,
-    ) -> usize {
-        let topics = self
-            .by_name
-            .remove(&(kind, name.clone()))
-            .unwrap_or_default();
-        for topic in &topics {
+        for topic in old.iter().filter(|topic| !new.contains(topic)) {
             if let Some(names) = self.by_topic.get_mut(topic)
                 && names.remove(name).is_some()
                 && names.is_empty()
@@ -157,7 +151,11 @@ impl Sources {
                 subscriber.remove(topic);
             }
         }
-        topics.len()
+
+        if !new.is_empty() {
+            self.by_name.insert(subscription, new);
+        }
+        old.len()
     }
 
     /// Returns the subscriptions of a kind that may get a message, each with the channel as it knows it.

@@ -19,10 +19,30 @@ const TOPIC_BYTES: usize = 320;
 #[derive(Default)]
 pub(super) struct Subscriptions {
     subscriber: Option<Subscriber>,
-    /// The space of each name, for each kind.
-    topics: [BTreeMap<Bytes, Arc<str>>; 3],
+    /// The subscriptions by name, for each kind.
+    topics: [BTreeMap<Bytes, Subscription>; 3],
     sources: Sources,
     bytes: usize,
+}
+
+struct Subscription {
+    space: Arc<str>,
+    /// The number or name that the client had selected when it subscribed.
+    database: Bytes,
+}
+
+impl Subscription {
+    fn topic(&self, kind: TopicKind, name: &Bytes) -> Topic {
+        Topic {
+            namespace: self.space.to_string(),
+            kind,
+            name: name.clone(),
+        }
+    }
+
+    fn includes(&self, message: &Message) -> bool {
+        space_includes(&self.space, &message.namespace)
+    }
 }
 
 impl Subscriptions {
@@ -59,45 +79,59 @@ impl Subscriptions {
         ])
     }
 
-    /// Adds a subscription, or moves it to another space. The first one calls `new_subscriber`.
+    /// Adds or replaces a subscription that was made in a `database`. The first one calls `new_subscriber`.
     pub(super) fn add(
         &mut self,
         topic: Topic,
+        database: Bytes,
         sources: Vec<Source>,
         new_subscriber: impl FnOnce() -> Subscriber,
     ) {
-        let Topic {
-            namespace,
-            kind,
-            name,
-        } = &topic;
-        let current = self.topics[*kind as usize].get(name);
-        if current.is_some_and(|space| **space == **namespace) {
-            return;
+        let (kind, name) = (topic.kind, &topic.name);
+        let subscriber = self.subscriber.get_or_insert_with(new_subscriber);
+        let old = self.topics[kind as usize].remove(name);
+
+        self.bytes += size_of_topic(name, sources.len());
+        let old_sources = self.sources.replace(subscriber, (kind, name), sources);
+        if old.is_some() {
+            self.bytes -= size_of_topic(name, old_sources);
         }
 
-        self.remove(*kind, name);
-        self.bytes += size_of_topic(name, sources.len());
-
-        let subscriber = self.subscriber.get_or_insert_with(new_subscriber);
-        self.sources.add(subscriber, name, sources);
-        self.topics[*kind as usize].insert(name.clone(), subscriber.add(&topic));
+        // Enter the new space before leaving the old one, so that no message falls between them.
+        let space = match old {
+            Some(old) if *old.space == *topic.namespace => old.space,
+            Some(old) => {
+                let space = subscriber.add(&topic);
+                subscriber.remove(&old.topic(kind, name));
+                space
+            }
+            None => subscriber.add(&topic),
+        };
+        self.topics[kind as usize].insert(topic.name, Subscription { space, database });
     }
 
     pub(super) fn remove(&mut self, kind: TopicKind, name: &Bytes) {
-        if let Some((name, space)) = self.topics[kind as usize].remove_entry(name)
+        if let Some(old) = self.topics[kind as usize].remove(name)
             && let Some(subscriber) = &self.subscriber
         {
-            self.bytes -= size_of_topic(&name, self.sources.remove(subscriber, kind, &name));
-            subscriber.remove(&Topic {
-                namespace: space.to_string(),
-                kind,
-                name,
-            });
+            let sources = self.sources.replace(subscriber, (kind, name), Vec::new());
+            self.bytes -= size_of_topic(name, sources);
+            subscriber.remove(&old.topic(kind, name));
         }
         if self.is_empty() {
             self.subscriber = None;
         }
+    }
+
+    /// Returns the kind, the name and the database of each subscription.
+    pub(super) fn all(&self) -> Vec<(TopicKind, Bytes, Bytes)> {
+        let mut all = Vec::new();
+        for kind in [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard] {
+            for (name, subscription) in &self.topics[kind as usize] {
+                all.push((kind, name.clone(), subscription.database.clone()));
+            }
+        }
+        all
     }
 
     pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {
@@ -119,8 +153,8 @@ impl Subscriptions {
     /// Returns each channel by whose name the connection has subscribed to a message.
     pub(super) fn channels_for(&self, message: &Message) -> impl Iterator<Item = Bytes> {
         let kind = kind_of(message.is_sharded);
-        let space = self.topics[kind as usize].get(&message.channel);
-        let is_named = space.is_some_and(|space| space_includes(space, &message.namespace));
+        let subscription = self.topics[kind as usize].get(&message.channel);
+        let is_named = subscription.is_some_and(|subscription| subscription.includes(message));
 
         let of_sources = self
             .sources
@@ -133,9 +167,7 @@ impl Subscriptions {
     pub(super) fn patterns_for(&self, message: &Message) -> impl Iterator<Item = (&Bytes, Bytes)> {
         let in_namespace = self.topics[TopicKind::Pattern as usize]
             .iter()
-            .filter(move |(_, space)| {
-                !message.is_sharded && space_includes(space, &message.namespace)
-            })
+            .filter(move |(_, subscription)| !message.is_sharded && subscription.includes(message))
             .map(move |(pattern, _)| (pattern, message.channel.clone()));
 
         in_namespace.chain(self.sources.candidates(TopicKind::Pattern, message))
@@ -144,10 +176,8 @@ impl Subscriptions {
 
 impl Drop for Subscriptions {
     fn drop(&mut self) {
-        for kind in [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard] {
-            self.names(kind)
-                .iter()
-                .for_each(|name| self.remove(kind, name));
+        for (kind, name, _) in self.all() {
+            self.remove(kind, &name);
         }
     }
 }

@@ -1,12 +1,19 @@
 //! The settings of the cluster, as this member knows them.
 //!
-//! A value in the state comes first. The flags of this member stand in for a missing one: until the member has
-//! stored them, and while the cluster is below level 6.
+//! A value in the state comes first. The flags of this member stand in for a missing one while the cluster is below level
+//! 6, and until a founder has stored them. Any other member [drops them](Settings::set_known), because a new flag at
+//! one member must not hide the data of a running cluster.
 //!
 //! The state of a member that starts may be old or empty. So its settings count as *known* only after it has caught up
 //! once. Until then, it must neither refuse a request for its size, nor choose the namespace of a Redis database.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Instant,
+};
 
 use common::{
     Error,
@@ -27,11 +34,16 @@ pub(crate) struct Settings {
     lifecycle: Arc<Lifecycle>,
     cached: RwLock<Cached>,
     known: SetOnce<()>,
+    /// Whether this start has founded the cluster.
+    is_founder: AtomicBool,
 }
 
 struct Cached {
     /// The access revision of the state that was read.
     access: u64,
+    stored: ClusterSettings,
+    flags: ClusterSettings,
+    /// The stored values, or else the flags.
     values: ClusterSettings,
     /// Cancelled when requests may become larger.
     outgrown: CancellationToken,
@@ -42,6 +54,8 @@ impl Settings {
         // A state with the access revision 0 has no settings.
         let cached = Cached {
             access: 0,
+            stored: ClusterSettings::default(),
+            flags: node.config.lasting.options.shared(),
             values: node.config.lasting.options.shared(),
             outgrown: CancellationToken::new(),
         };
@@ -51,6 +65,7 @@ impl Settings {
             lifecycle: Arc::clone(lifecycle),
             cached: RwLock::new(cached),
             known: SetOnce::new(),
+            is_founder: AtomicBool::new(false),
         })
     }
 
@@ -76,7 +91,7 @@ impl Settings {
 
     /// Returns a notice for each setting of this start that the cluster has overruled.
     pub(crate) fn problems(&self) -> Vec<Problem> {
-        let in_force = self.current().values.options();
+        let in_force = self.current().values.clone().or_defaults().options();
         let given = self.node.config.shared.options().into_iter();
         let overruled = given.filter(|option| !in_force.contains(option));
 
@@ -93,9 +108,26 @@ impl Settings {
         overruled.map(notice).collect()
     }
 
-    /// Notes that this member has caught up.
-    pub(crate) fn set_known(&self) {
+    /// Returns a number that changes with the settings, and with the users and their rights.
+    pub(crate) fn revision(&self) -> u64 {
+        self.current().access
+    }
+
+    /// Notes that this start has founded the cluster.
+    pub(crate) fn set_founder(&self) {
+        self.is_founder.store(true, Relaxed);
+    }
+
+    /// Notes that this member has caught up with a cluster that `can_store` settings or not. Returns the flags that count.
+    pub(crate) fn set_known(&self, can_store: bool) -> ClusterSettings {
+        let mut cached = self.cached.write();
+        if can_store && !self.are_known() && !self.is_founder.load(Relaxed) {
+            cached.flags = ClusterSettings::default();
+            self.update(&mut cached);
+        }
+
         let _ = self.known.set(());
+        cached.flags.clone()
     }
 
     pub(crate) fn are_known(&self) -> bool {
@@ -148,20 +180,24 @@ impl Settings {
 
     fn load(&self, state: &dyn Reader) -> Result<(), EngineError> {
         let access = state_machine::access_revision(state)?;
-        let flags = self.node.config.lasting.options.shared();
-        let values = state_machine::cluster_settings(state)?.or(flags);
+        let stored = state_machine::cluster_settings(state)?;
 
         // Another thread may have read a later state.
         let mut cached = self.cached.write();
-        if access <= cached.access {
-            return Ok(());
+        if access > cached.access {
+            (cached.access, cached.stored) = (access, stored);
+            self.update(&mut cached);
         }
+        Ok(())
+    }
 
+    /// Derives the values from the stored ones and the flags.
+    fn update(&self, cached: &mut Cached) {
+        let values = cached.stored.clone().or(cached.flags.clone());
         let largest_request = |values| self.bounds_with(values).max_run_bytes();
         if largest_request(&values) > largest_request(&cached.values) {
             std::mem::take(&mut cached.outgrown).cancel();
         }
-        (cached.access, cached.values) = (access, values);
-        Ok(())
+        cached.values = values;
     }
 }

@@ -1,18 +1,16 @@
-//! Learns the [`Settings`] of the cluster after a start, and stores the flags for which the cluster has no value yet.
+//! Learns the [`Settings`] of the cluster after a start, and stores the flags of a new or upgraded cluster.
 
 use std::{sync::Arc, time::Duration};
 
 use common::{
     Error,
     protocol::{Command, Since},
-    types::SetClusterSettings,
+    types::{ClusterSettings, SetClusterSettings},
 };
 use raftnoded_state::state_machine;
 
 use crate::service::{
-    context::{
-        call::Call, node::LocalNode, replica::Replica, sender::Identity, settings::Settings,
-    },
+    context::{call::Call, replica::Replica, sender::Identity, settings::Settings},
     fitness::Fitness,
     requests::write::Writes,
 };
@@ -24,7 +22,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Exchanges settings with the cluster, once for each start.
 pub(crate) struct SettingsExchange {
-    node: Arc<LocalNode>,
     replica: Arc<Replica>,
     settings: Arc<Settings>,
     fitness: Arc<Fitness>,
@@ -33,14 +30,12 @@ pub(crate) struct SettingsExchange {
 
 impl SettingsExchange {
     pub(crate) fn new(
-        node: &Arc<LocalNode>,
         replica: &Arc<Replica>,
         settings: &Arc<Settings>,
         fitness: &Arc<Fitness>,
         writes: &Arc<Writes>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            node: Arc::clone(node),
             replica: Arc::clone(replica),
             settings: Arc::clone(settings),
             fitness: Arc::clone(fitness),
@@ -51,15 +46,15 @@ impl SettingsExchange {
     /// Returns when the cluster has a value for each flag. That may take until the end of an upgrade.
     pub(crate) async fn run(self: Arc<Self>) {
         self.fitness.caught_up().await;
-        self.settings.set_known();
+        let can_store = self.replica.consensus.has_level(Since::RELEASE_7.level);
+        let flags = self.settings.set_known(can_store);
 
-        while self.store_flags().await.is_err() {
+        while self.store(flags.clone()).await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn store_flags(&self) -> Result<(), Error> {
-        let flags = self.node.config.lasting.options.shared();
+    async fn store(&self, flags: ClusterSettings) -> Result<(), Error> {
         let stored = state_machine::cluster_settings(&*self.replica.engine)?;
         if stored.clone().or(flags.clone()) == stored {
             return Ok(());

@@ -180,7 +180,7 @@ impl Joined {
         let large_change_runner = LargeChangeRunner::new(&replica, &large_changes);
         let cache_reporter = CacheReporter::new(&cache_reads, &writes);
         let usage_meter = UsageMeter::new(&replica, &local.usage);
-        let settings_exchange = SettingsExchange::new(node, &replica, settings, &fitness, &writes);
+        let settings_exchange = SettingsExchange::new(&replica, settings, &fitness, &writes);
 
         Self {
             replica,

@@ -95,6 +95,8 @@ struct Queue {
     letters: VecDeque<Arc<Letter>>,
     bytes: usize,
     is_lost: bool,
+    /// Whether rights or settings have changed since the subscriber last waited.
+    is_alerted: bool,
     /// The number of the last message, so that a channel and a pattern deliver it once.
     last: u64,
 }
@@ -326,6 +328,14 @@ impl Channels {
             .for_each(|it| self.lose(it));
     }
 
+    /// Wakes all subscribers, because new rights or settings may give them other topics.
+    pub fn alert_all(&self) {
+        for inbox in self.0.state.lock().inboxes.values() {
+            inbox.queue.lock().is_alerted = true;
+            inbox.filled.notify_one();
+        }
+    }
+
     /// Returns whether anybody has subscribed to a topic in a namespace.
     pub fn has_subscribers(&self, namespace: &str) -> bool {
         self.0.state.lock().spaces.of(namespace).next().is_some()
@@ -513,11 +523,12 @@ impl Subscriber {
         }
     }
 
-    /// Waits until [`peek`](Self::peek) has a message or an error.
+    /// Waits until [`peek`](Self::peek) has a message or an error, or for an [alert](Channels::alert_all).
     pub async fn filled(&self) {
         let is_empty = || {
-            let queue = self.inbox.queue.lock();
-            queue.letters.is_empty() && !queue.is_lost
+            let mut queue = self.inbox.queue.lock();
+            let was_alerted = std::mem::take(&mut queue.is_alerted);
+            queue.letters.is_empty() && !queue.is_lost && !was_alerted
         };
         while is_empty() {
             self.inbox.filled.notified().await;

@@ -337,6 +337,9 @@ impl Machine {
             }
 
             // Pass the messages to the subscribers.
+            if applied.access.is_some() {
+                self.hub.channels().alert_all();
+            }
             if applied.lost_notifications {
                 self.hub.channels().lose_notifications();
             }

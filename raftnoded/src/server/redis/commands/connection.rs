@@ -1,5 +1,7 @@
 //! Commands about the connection.
 
+use bytes::Bytes;
+
 use super::{
     Plan, Reply, Request, Session, clients::own_line, option, server::REDIS_VERSION, syntax_error,
     unsupported, wrong_number,
@@ -87,6 +89,7 @@ pub(super) fn hello(session: &mut Session, request: Request) -> Plan<Reply> {
 pub(super) fn select(session: &mut Session, request: Request) -> Plan<Reply> {
     let name = session.databases.parse(&request[1])?;
     check_name(&name).map_err(|error| Reply::from(&error))?;
+    session.settings.database = Bytes::copy_from_slice(&request[1]);
     session.settings.namespace = name;
     Ok(Reply::OK)
 }

@@ -13,7 +13,7 @@ use crate::state_machine::context::{Context, bits};
 use crate::state_machine::layout::{entry::Found, feature::Feature, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 
-/// The keys that a step changes, and the type that none of them may have.
+/// The keys that a write uses, and the type that none of them may have.
 struct Excluded<'a> {
     namespace: &'a str,
     keys: &'a [Bytes],
@@ -55,9 +55,15 @@ impl<'a> Excluded<'a> {
                 Some(Self::new(other, &add.namespace, &add.key))
             }
             Step::Increment(add) => Some(Self::new(Hash, &add.namespace, &add.key)),
-            Step::Mutate(step) if matches!(step.operation, Mutation::SetBits(_)) => {
-                Some(Self::new(Hash, &step.namespace, &step.key))
-            }
+            Step::Mutate(step) => match &step.operation {
+                Mutation::SetBits(_) => Some(Self::new(Hash, &step.namespace, &step.key)),
+                Mutation::CombineBits(_, sources) => Some(Self {
+                    namespace: &step.namespace,
+                    keys: sources,
+                    value_type: Hash,
+                }),
+                _ => None,
+            },
 
             // These take the key for a string only if they return its value.
             Step::Put(put) | Step::PutTyped(TypedPut { put, .. }) => Self::by_put(put),
