@@ -193,6 +193,23 @@ impl<'de> Deserialize<'de> for Token {
     }
 }
 
+/// Returns a message without the secrets of the tokens in it. An error may quote its input, and end up in a log.
+pub fn redact(message: &str) -> String {
+    // The hash of the CA comes first, so anything shorter has no secret.
+    let public = BASE32_NOPAD.encode_len(size_of::<KeyHash>()) - 1;
+
+    let mut redacted = message.to_owned();
+    for prefix in [TokenKind::Join, TokenKind::Client].map(TokenKind::prefix) {
+        for rest in message.split(prefix).skip(1) {
+            let length = rest.bytes().take_while(u8::is_ascii_alphanumeric).count();
+            if length > public {
+                redacted = redacted.replace(&rest[..length], "...");
+            }
+        }
+    }
+    redacted
+}
+
 fn encode(bytes: &[u8]) -> String {
     BASE32_NOPAD.encode(bytes).to_ascii_lowercase()
 }
@@ -218,6 +235,16 @@ mod tests {
                 assert_eq!(wrong.parse::<Token>(), Err(InvalidToken), "{wrong}");
             }
         }
+    }
+
+    #[test]
+    fn a_message_keeps_no_token() {
+        let token = Token::generate(TokenKind::Join, KeyHash::of(b"key")).reveal();
+        let message = format!("'\"{token}x\"' or {} is no key rnt_list", &token[..80]);
+        assert_eq!(
+            redact(&message),
+            "'\"rnj_...\"' or rnj_... is no key rnt_list"
+        );
     }
 
     #[test]

@@ -155,7 +155,7 @@ fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     if cli::wants_json(arguments) {
         output::print_json_failure(&cli::usage_failure(error));
     } else {
-        let _ = error.print();
+        output::print_usage_error(error);
     }
     Exit::USAGE.into()
 }

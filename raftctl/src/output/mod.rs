@@ -20,6 +20,7 @@ use std::{
 
 use anstream::AutoStream;
 use clap::{ColorChoice, ValueEnum};
+use common::token::redact;
 use dialoguer::console::Term;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use rustix::{
@@ -348,7 +349,7 @@ impl Output {
         if let Some(hint) = failure.hint() {
             text.push_str(&line(Tone::Accent, "hint:", &hint));
         }
-        to_stderr(&text);
+        to_stderr(&redact(&text));
     }
 
     /// Awaits work, with a spinner if it takes long.
@@ -385,8 +386,14 @@ pub(crate) fn warning(text: &str) {
 /// Prints a failure as a JSON object on stderr.
 pub(crate) fn print_json_failure(failure: &Failure) {
     if let Ok(line) = serde_json::to_string(&failure.record()) {
-        to_stderr(&format!("{}\n", text::escape_json(&line)));
+        to_stderr(&format!("{}\n", text::escape_json(&redact(&line))));
     }
+}
+
+/// Prints an error of the parser of the command line on stderr.
+pub(crate) fn print_usage_error(error: &clap::Error) {
+    let text = redact(&error.render().ansi().to_string());
+    let _ = anstream::stderr().write_all(text.as_bytes());
 }
 
 /// Writes in one piece. If stderr is closed, nobody can be told.

@@ -100,18 +100,22 @@ impl Config {
         // changes. `last` has the addresses of its last start.
         let known = compat::read_identity(&data_dir).ok().flatten();
         let default_store = known.as_ref().map(|it| it.store).unwrap_or_default();
+        let level = known.as_ref().map_or(0, |identity| identity.level());
         let (default_name, membership, last) = match known {
             Some(known) => (known.name, known.membership, known.addresses),
             None => (host_name(), None, None),
         };
 
-        // Add the settings of earlier starts. A start that has its own replaces a damaged file.
-        let earlier = match membership.as_ref().map(|_| Remembered::read(&data_dir)) {
-            Some(Ok(earlier)) => earlier,
-            Some(Err(failure)) if remembered::are_neutral(&given.names()) => return Err(failure),
-            Some(Err(_)) | None => Remembered::default(),
+        // Add the settings of earlier starts. A cluster that has run at the sharing level takes no more shared ones.
+        let earlier = match membership {
+            Some(_) => Remembered::read_for(&data_dir, &given)?,
+            None => Remembered::default(),
         };
-        let lasting = earlier.update(&given, declared);
+        let has_run = membership.as_ref().is_some_and(|known| known.log_begun);
+        let lasting = match has_run && level >= remembered::SHARING_LEVEL {
+            true => earlier.update(&remembered::without_shared(&given), declared),
+            false => earlier.update(&given, declared),
+        };
         let shared = given.shared();
         given = given.or(lasting.of_member());
 

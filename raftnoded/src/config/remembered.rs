@@ -10,6 +10,7 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
+use common::{protocol::Since, types::FeatureLevel};
 use raftnoded_base::process::{failure::Failure, private_file};
 
 use super::{Options, invalid, options::read_text};
@@ -42,6 +43,9 @@ const OF_IDENTITY: [&str; 7] = [
     "peer-advertise",
 ];
 
+/// The level from which a cluster stores the [`SHARED`] settings.
+pub(crate) const SHARING_LEVEL: FeatureLevel = Since::RELEASE_7.level;
+
 /// These belong to the cluster. A member keeps them, because a cluster below level 6 cannot store them.
 const SHARED: [&str; 3] = [
     "redis-databases",
@@ -58,12 +62,16 @@ pub(crate) struct Remembered {
 }
 
 impl Remembered {
-    /// Takes all lasting settings as flags.
-    pub(crate) fn of_flags(given: &Options) -> Self {
-        Self {
-            options: lasting(given),
-            declared: BTreeSet::new(),
-        }
+    /// Returns the lasting settings of `given` instead. Those that were declared stay so.
+    pub(crate) fn replaced_by(&self, given: &Options) -> Self {
+        let options = lasting(given);
+        let declared = &self.declared & &options.names();
+        Self { options, declared }
+    }
+
+    /// Removes the settings that belong to the cluster.
+    pub(crate) fn forget_shared(&mut self) {
+        *self = self.replaced_by(&self.of_member());
     }
 
     /// Returns the stored settings, or none.
@@ -82,6 +90,18 @@ impl Remembered {
                 .map(str::to_owned)
                 .collect(),
         })
+    }
+
+    /// Like [`read`](Self::read), but `--forget all` also drops a damaged file. No other start may, because the file may
+    /// name an audit log or a certificate.
+    pub(super) fn read_for(data_dir: &Path, given: &Options) -> Result<Self, Failure> {
+        match Self::read(data_dir) {
+            Err(_) if forgotten(given).any(|name| name == "all") => Ok(Self::default()),
+            read => read.map_err(|failure| {
+                failure
+                    .followed_by("Correct the file, or give all settings again, with --forget all")
+            }),
+        }
     }
 
     /// Stores the settings. A damaged file is replaced.
@@ -124,7 +144,7 @@ impl Remembered {
 
     /// Returns the settings that belong to this member alone.
     pub(super) fn of_member(&self) -> Options {
-        self.options.clone().filter(|name| !SHARED.contains(&name))
+        without_shared(&self.options)
     }
 
     /// Refuses a start that omits a setting which lets strangers in. The operator may have removed it to lock them out, or
@@ -148,8 +168,13 @@ impl Remembered {
     }
 }
 
+/// Returns the settings that do not belong to the cluster.
+pub(super) fn without_shared(options: &Options) -> Options {
+    options.clone().filter(|name| !SHARED.contains(&name))
+}
+
 /// Returns whether the settings with these names only say which member to start, and how.
-pub(super) fn are_neutral(names: &BTreeSet<String>) -> bool {
+fn are_neutral(names: &BTreeSet<String>) -> bool {
     names.iter().all(|name| NEUTRAL.contains(&name.as_str()))
 }
 

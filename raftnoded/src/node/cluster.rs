@@ -27,7 +27,7 @@ use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
 
 use super::{Node, systemd};
 use crate::{
-    config::{Addresses, Fsync, Peers},
+    config::{Addresses, Fsync, Peers, remembered::SHARING_LEVEL},
     data_dir::identity::Membership,
     service::Stage,
 };
@@ -61,6 +61,7 @@ impl Node {
         self.service.lifecycle().set_ready();
 
         // The settings decide how the node gets a cluster.
+        let mut has_joined = true;
         let mut membership = if let Some(Addresses(members)) = &self.config.join {
             self.join(members).await?
         } else if self.config.wait {
@@ -76,7 +77,7 @@ impl Node {
             systemd::status("waits for the other members of --peers");
             match formation::form(&self.peers, list).await {
                 Ok(formed) => {
-                    self.service.settings().set_founder();
+                    has_joined = false;
                     Membership {
                         keys: formed.keys,
                         founders: formed.founders,
@@ -100,9 +101,16 @@ impl Node {
         } else {
             // No setting names other members, so create a cluster of one at the latest feature level.
             self.directory.raise(SUPPORTED_LEVEL)?;
-            self.service.settings().set_founder();
+            has_joined = false;
             Membership::alone(rand::random())
         };
+
+        // A node that joins requires the level of its cluster by now.
+        if has_joined && self.directory.get() >= SHARING_LEVEL {
+            self.service.settings().drop_flags();
+            self.config.lasting.forget_shared();
+            self.config.lasting.write(&self.config.data_dir)?;
+        }
 
         // Store the membership, so that the next start returns to the same cluster.
         membership.closed = self.keys.is_some();

@@ -30,7 +30,7 @@ use super::{
     survivors::{self, Comparison, place},
 };
 use crate::{
-    config::{Config, Options, host_name, invalid, remembered::Remembered},
+    config::{Config, Options, host_name, invalid},
     data_dir::{identity::OwnAddresses, open::check_store},
 };
 
@@ -232,7 +232,7 @@ fn store_settings(
     config: &Config,
     authority: Option<&AuthorityFile>,
 ) -> Result<(), Failure> {
-    let lasting = Remembered::of_flags(given);
+    let lasting = config.lasting.replaced_by(given);
     let addresses = has_address(given).then(|| config.addresses());
     remember(data_dir, addresses, &lasting, authority)
 }

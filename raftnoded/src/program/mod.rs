@@ -28,6 +28,7 @@ use std::{
 use clap::{
     CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind, parser::ValueSource,
 };
+use common::token::redact;
 use raftnoded_base::process::{
     failure::{Failure, SETTINGS},
     logging, memory, shell, tasks,
@@ -178,11 +179,19 @@ fn main_with(failpoints: Option<&str>) -> ExitCode {
     memory::fit_allocator();
     // Only the owner can read new files.
     rustix::process::umask(Mode::from_raw_mode(0o077));
-    let arguments = Arguments::read().unwrap_or_else(|error| error.exit());
+    let arguments = match Arguments::read() {
+        Ok(arguments) => arguments,
+        Err(error) if error.use_stderr() => {
+            print_error(&redact(&error.to_string()));
+            return ExitCode::from(SETTINGS);
+        }
+        Err(help) => help.exit(),
+    };
+
     match execute(arguments, failpoints) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let _ = writeln!(std::io::stderr(), "error: {failure}");
+            print_error(&redact(&format!("error: {failure}\n")));
             ExitCode::from(failure.exit_code)
         }
     }

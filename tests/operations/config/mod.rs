@@ -108,6 +108,8 @@ fn invalid_settings_are_rejected_by_name() {
         "expected one of",
     );
     refused(&with(&["--no-such-flag"]), "error: ", "--no-such-flag");
+    let quoted = format!("'rnj_{}'", "a".repeat(84));
+    refused(&["--token", &quoted], "error: ", "'rnj_...'");
     refused(
         &with(&["--wait", "--join", "127.0.0.1:1"]),
         "error: ",

@@ -4,8 +4,9 @@ use std::{net::TcpStream, process::Stdio};
 
 use common::types::{ClusterSettings, Consistency, GetClusterSettings, ProblemCode};
 
+use super::printed::{Running, paste, shell};
 use crate::harness::{
-    cluster::{Cluster, client_of, free_port, wait_for},
+    cluster::{Cluster, client_of, finish, free_port, wait_for},
     resp::{Client, command},
 };
 
@@ -99,7 +100,7 @@ async fn a_new_member_and_a_restore_have_the_settings_of_the_cluster() {
 }
 
 #[tokio::test]
-async fn the_flag_of_a_member_that_joins_hides_no_data() {
+async fn the_flag_of_a_join_or_a_restart_hides_no_data() {
     let mut cluster = Cluster::single(&[]).await;
     let client = cluster.client().await;
     let default = client.namespace("default");
@@ -108,15 +109,51 @@ async fn the_flag_of_a_member_that_joins_hides_no_data() {
     let peer = cluster.members()[0].peer().to_owned();
     let new = cluster.add(&["--join", &peer, "--redis-databases", "other"]);
     cluster.member(new).start();
-    cluster
-        .await_problem(new, ProblemCode::SettingIgnored, true)
-        .await;
+    for _ in ["join", "restart"] {
+        cluster
+            .await_problem(new, ProblemCode::SettingIgnored, true)
+            .await;
+        for member in [new, 0] {
+            let mut redis = Client::connect(cluster.address(member));
+            let replies = redis.pipeline(&[command("get anna")]);
+            assert!(replies[0].contains("here"), "{replies:?}");
+        }
 
-    for member in [new, 0] {
-        let mut redis = Client::connect(cluster.address(member));
-        let replies = redis.pipeline(&[command("get anna")]);
-        assert!(replies[0].contains("here"), "{replies:?}");
+        cluster.member(new).kill();
+        cluster.member(new).start();
     }
+}
+
+#[tokio::test]
+async fn the_settings_of_init_count_and_a_damaged_file_drops_none() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let (home, client) = (directory.path(), format!("127.0.0.1:{}", free_port()));
+    let addresses = format!("--listen {client} --peer-listen 127.0.0.1:{}", free_port());
+    paste(
+        home,
+        &format!("raftnoded init --data-dir d {addresses} --max-value-bytes 9"),
+    );
+
+    let running = Running::start(home, "raftnoded --data-dir d");
+    let client = client_of(&client);
+    wait_for("the flag is stored", async || {
+        let stored = client.read(GetClusterSettings, Consistency::Linearizable);
+        stored
+            .await
+            .ok()
+            .filter(|stored| stored.max_value_bytes == Some(9))
+    })
+    .await;
+    drop(running);
+
+    std::fs::write(home.join("d/settings.toml"), "treads = 2").expect("file");
+    let check = "raftnoded config check --data-dir d --threads 1";
+    let refused = finish(&mut shell(home, check), None);
+    assert!(
+        refused.code == 2 && refused.stderr.contains("--forget all"),
+        "{refused:?}"
+    );
+    paste(home, &format!("{check} --forget all"));
 }
 
 #[tokio::test]

@@ -252,8 +252,21 @@ async fn open_connections_follow_the_grants_and_the_databases_of_their_user() {
     let mut by_name = Connections::open(&address, &ada).await;
     assert_eq!(by_number.redis(&["INCR visits"]).await, ":1\r\n");
     assert_eq!(by_name.redis(&["SELECT default"]).await, "+OK\r\n");
+    let socket = connect(&address, Some(&Credentials::new(ada.clone()))).await;
+    let mut watcher = BufReader::new(socket.expect("connection"));
+    let request = format!("AUTH {}\r\nWATCH visits\r\nPING end\r\n", ada.reveal());
+    watcher
+        .write_all(request.as_bytes())
+        .await
+        .expect("request");
+    read_until(&mut watcher, "end").await;
+
     change("--databases other");
     cluster.synced(follower).await;
+    let request = b"MULTI\r\nSET visits 100\r\nEXEC\r\n";
+    watcher.write_all(request).await.expect("request");
+    let read = watcher.read_line(&mut String::new()).await;
+    assert!(!matches!(read, Ok(1..)), "the connection is closed");
     assert_eq!(by_number.redis(&["INCRBY visits 5"]).await, ":5\r\n");
     assert_eq!(by_name.redis(&["INCR visits"]).await, ":2\r\n");
 }

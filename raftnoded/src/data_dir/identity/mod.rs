@@ -200,7 +200,8 @@ mod hex {
 }
 
 impl Identity {
-    fn level(&self) -> FeatureLevel {
+    /// Returns the feature level that the data directory requires.
+    pub(crate) fn level(&self) -> FeatureLevel {
         let level = self.format.saturating_sub(format_of(0));
         level.try_into().unwrap_or(FeatureLevel::MAX)
     }

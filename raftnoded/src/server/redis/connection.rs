@@ -174,10 +174,20 @@ impl<'a> Connection<'a> {
             return Ok(false);
         }
 
-        if context.session.log_in(account.as_deref()) {
-            let renewed = pubsub::renew(context).await;
-            renewed.map_err(|_| aborted("a subscription is no longer allowed"))?;
+        let session = &mut context.session;
+        let selected = session.settings.namespace.clone();
+        if !session.log_in(account.as_deref()) {
+            return Ok(true);
         }
+
+        // A transaction must not write to one namespace what it has read from another.
+        let has_begun = session.in_transaction() || !session.watched.is_empty();
+        if has_begun && session.settings.namespace != selected {
+            return Err(aborted("the database of a transaction has moved"));
+        }
+
+        let renewed = pubsub::renew(context).await;
+        renewed.map_err(|_| aborted("a subscription is no longer allowed"))?;
         Ok(true)
     }
 

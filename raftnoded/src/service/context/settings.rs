@@ -1,19 +1,13 @@
 //! The settings of the cluster, as this member knows them.
 //!
-//! A value in the state comes first. The flags of this member stand in for a missing one while the cluster is below level
-//! 6, and until a founder has stored them. Any other member [drops them](Settings::set_known), because a new flag at
+//! A value in the state comes first. The flags of this member stand in for a missing one: until the member has
+//! stored them, and while the cluster is below level 6. Only the flags from before that level count, because a new flag at
 //! one member must not hide the data of a running cluster.
 //!
 //! The state of a member that starts may be old or empty. So its settings count as *known* only after it has caught up
 //! once. Until then, it must neither refuse a request for its size, nor choose the namespace of a Redis database.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 use common::{
     Error,
@@ -34,8 +28,6 @@ pub(crate) struct Settings {
     lifecycle: Arc<Lifecycle>,
     cached: RwLock<Cached>,
     known: SetOnce<()>,
-    /// Whether this start has founded the cluster.
-    is_founder: AtomicBool,
 }
 
 struct Cached {
@@ -65,7 +57,6 @@ impl Settings {
             lifecycle: Arc::clone(lifecycle),
             cached: RwLock::new(cached),
             known: SetOnce::new(),
-            is_founder: AtomicBool::new(false),
         })
     }
 
@@ -113,21 +104,21 @@ impl Settings {
         self.current().access
     }
 
-    /// Notes that this start has founded the cluster.
-    pub(crate) fn set_founder(&self) {
-        self.is_founder.store(true, Relaxed);
+    /// Returns the flags that count.
+    pub(crate) fn flags(&self) -> ClusterSettings {
+        self.cached.read().flags.clone()
     }
 
-    /// Notes that this member has caught up with a cluster that `can_store` settings or not. Returns the flags that count.
-    pub(crate) fn set_known(&self, can_store: bool) -> ClusterSettings {
+    /// Disregards the flags, because this member has joined a cluster that has its own settings.
+    pub(crate) fn drop_flags(&self) {
         let mut cached = self.cached.write();
-        if can_store && !self.are_known() && !self.is_founder.load(Relaxed) {
-            cached.flags = ClusterSettings::default();
-            self.update(&mut cached);
-        }
+        cached.flags = ClusterSettings::default();
+        self.update(&mut cached);
+    }
 
+    /// Notes that this member has caught up.
+    pub(crate) fn set_known(&self) {
         let _ = self.known.set(());
-        cached.flags.clone()
     }
 
     pub(crate) fn are_known(&self) -> bool {

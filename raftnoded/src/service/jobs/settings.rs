@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use common::{
     Error,
     protocol::{Command, Since},
-    types::{ClusterSettings, SetClusterSettings},
+    types::SetClusterSettings,
 };
 use raftnoded_state::state_machine;
 
@@ -46,15 +46,15 @@ impl SettingsExchange {
     /// Returns when the cluster has a value for each flag. That may take until the end of an upgrade.
     pub(crate) async fn run(self: Arc<Self>) {
         self.fitness.caught_up().await;
-        let can_store = self.replica.consensus.has_level(Since::RELEASE_7.level);
-        let flags = self.settings.set_known(can_store);
+        self.settings.set_known();
 
-        while self.store(flags.clone()).await.is_err() {
+        while self.store_flags().await.is_err() {
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn store(&self, flags: ClusterSettings) -> Result<(), Error> {
+    async fn store_flags(&self) -> Result<(), Error> {
+        let flags = self.settings.flags();
         let stored = state_machine::cluster_settings(&*self.replica.engine)?;
         if stored.clone().or(flags.clone()) == stored {
             return Ok(());
