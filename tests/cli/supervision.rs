@@ -181,6 +181,18 @@ async fn a_holder_without_a_network_has_ended_before_the_next_one_starts() {
 }
 
 #[tokio::test]
+async fn a_job_that_waits_for_a_lock_outlasts_a_flush() {
+    let (_cluster, raftctl, _) = single().await;
+    let first = start(&raftctl, "lock default job", "echo $$; exec sleep 300");
+    let id = ids(&first, 1).await[0].as_raw_pid();
+    let mut second = start(&raftctl, "lock default job", &format!("! kill -0 {id}"));
+    second.notes("waiting").await;
+
+    done(&raftctl, "del default --prefix job --yes");
+    assert_eq!(second.exit_code().await, Some(0));
+}
+
+#[tokio::test]
 async fn no_process_survives_a_nested_raftctl() {
     let (_cluster, raftctl, _) = single().await;
     let mut outer = raftctl.command();

@@ -1,6 +1,9 @@
 //! Shared by `lock` and `elect`: joins a queue, and leaves it at the end.
 
-use std::{pin::pin, time::Duration};
+use std::{
+    pin::pin,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use common::{Client, Error, Rejection, client::Contender};
@@ -69,6 +72,37 @@ impl Claim<'_> {
         wait: Option<Duration>,
         signals: &mut Signals,
     ) -> Result<Contender, Failure> {
+        let began = Instant::now();
+        loop {
+            let contender = self.enqueue(client, value.clone(), signals).await?;
+            let left = wait.map(|wait| wait.saturating_sub(began.elapsed()));
+            let held = tokio::select! {
+                held = self.wait_for_turn(&contender, left) => held,
+                caught = signals.next() => Err(caught.into()),
+            };
+            let Err(failure) = held else {
+                return Ok(contender);
+            };
+
+            // A flush removes the key of a waiter, but not its lease. Nobody has sent that waiter away, so it queues again.
+            let has_expired = contender.expires_within(Duration::ZERO).now_or_never();
+            let has_lost_only_key = failure.code() == LOST
+                && has_expired.is_none()
+                && client.keep_alive_lease(contender.lease()).await.is_ok();
+            self.release(contender, signals).await;
+            if !has_lost_only_key {
+                return Err(failure);
+            }
+        }
+    }
+
+    /// Enters the queue.
+    async fn enqueue(
+        &self,
+        client: &Client,
+        value: Bytes,
+        signals: &mut Signals,
+    ) -> Result<Contender, Failure> {
         let lock = client.namespace(self.namespace).lock(self.name.to_owned());
         // A command is stopped long before the lease ends. Frequent renewals leave the rest of the TTL for an outage.
         let lock = lock.ttl(self.ttl).renew_every(self.ttl / 10);
@@ -87,14 +121,7 @@ impl Claim<'_> {
         if contender.created_namespace() {
             typo::note_created(self.namespace, client, self.output).await;
         }
-        let held = tokio::select! {
-            held = self.wait_for_turn(&contender, wait) => held,
-            caught = signals.next() => Err(caught.into()),
-        };
-        if let Err(failure) = held {
-            self.release(contender, signals).await;
-            return Err(failure);
-        }
+
         Ok(contender)
     }
 

@@ -19,6 +19,7 @@ use common::{
 };
 use raftnoded_base::engine::{EngineError, Reader};
 
+use super::cluster::cluster_settings;
 use crate::state_machine::layout::feature::Feature;
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
@@ -165,6 +166,23 @@ fn default_databases(grants: &[Grant]) -> Option<Vec<String>> {
     reaches_keys.then(Vec::new)
 }
 
+/// Like [`default_databases`], for a user that gets its first keys. One with grants for two databases `of_cluster`, such as
+/// `write:1 write:default`, keeps their numbers. Otherwise both would be one namespace.
+fn first_databases(grants: &[Grant], of_cluster: &[String]) -> Option<Vec<String>> {
+    let names_database_0 = grants.iter().any(|grant| {
+        matches!(grant, Grant::Read(scope) | Grant::Write(scope)
+            if scope.namespace() == of_cluster.first().map(String::as_str))
+    });
+    let is_later_database = |name: &String| {
+        let is_number = |number: usize| number >= of_cluster.len();
+        of_cluster.iter().skip(1).any(|listed| listed == name) || name.parse().is_ok_and(is_number)
+    };
+
+    let mut databases = default_databases(grants)?;
+    databases.retain(|name| !(names_database_0 && is_later_database(name)));
+    Some(databases)
+}
+
 /// Returns all users with their names.
 fn users(reader: &dyn Reader) -> Result<Vec<(String, GranteeRecord)>, EngineError> {
     let all = record::read_all(reader, keys::all(keys::USER), |key, stored| {
@@ -281,9 +299,15 @@ fn set_grants(
     record.databases = databases.or(record.databases);
     record::put(&mut store.batch, key(&set.to), &record);
 
+    let of_cluster = cluster_settings(&store.batch)?.redis_databases();
+    let choose = |grants: &[Grant]| first_databases(grants, &of_cluster);
     match &set.to {
-        Grantee::User(name) => pin_databases(store, name, record)?,
-        Grantee::Role(_) => pin_all_databases(store)?,
+        Grantee::User(name) => pin_databases(store, name, record, choose)?,
+        Grantee::Role(_) => {
+            for (name, user) in users(&store.batch)? {
+                pin_databases(store, &name, user, choose)?;
+            }
+        }
     }
     Ok(())
 }
@@ -293,18 +317,19 @@ fn pin_databases(
     store: &mut Store<'_>,
     name: &str,
     mut user: GranteeRecord,
+    choose: impl Fn(&[Grant]) -> Option<Vec<String>>,
 ) -> Result<(), EngineError> {
     if store.has(Feature::UserDatabases) && user.databases.is_none() {
-        user.databases = default_databases(&with_roles(&store.batch, user.grants.clone())?);
+        user.databases = choose(&with_roles(&store.batch, user.grants.clone())?);
         record::put(&mut store.batch, Key::User(name), &user);
     }
     Ok(())
 }
 
-/// Calls [`pin_databases`] for each user.
+/// Stores the Redis databases that each user has had before an upgrade.
 pub(crate) fn pin_all_databases(store: &mut Store<'_>) -> Result<(), EngineError> {
     for (name, user) in users(&store.batch)? {
-        pin_databases(store, &name, user)?;
+        pin_databases(store, &name, user, default_databases)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The settings that all members share.
 //!
-//! `apply` does not read them, because the leader puts what it needs into each log entry. They decide which requests
-//! are allowed, as rights do. So a change is a new [access revision](super::access), which tells members to read them again.
+//! The leader puts the limits that `apply` needs into each log entry. The settings decide which requests are allowed, as
+//! rights do. So a change is a new [access revision](super::access), which tells members to read them again.
 
 use common::types::{ClusterSettings, SetClusterSettings};
 use raftnoded_base::engine::{EngineError, Reader};

@@ -72,3 +72,16 @@ fn the_first_grant_for_keys_decides_until_the_databases_are_set() {
         assert_eq!(after(&mut store, &changes), "web=sessions,carts");
     }
 }
+
+#[test]
+fn two_databases_of_the_cluster_do_not_become_one() {
+    for mut store in Store::on_every_engine() {
+        let users = [
+            raise(6),
+            add_user("both", "write:1 write:default"),
+            add_user("named", "write:carts write:default"),
+            add_user("one", "write:1"),
+        ];
+        assert_eq!(after(&mut store, &users), "both= named=carts one=1");
+    }
+}
