@@ -318,6 +318,16 @@ pub enum Error {
         /// The latest revisions that have removed elements, each with the number that its undo would restore.
         candidates: Vec<(Revision, u64)>,
     },
+    /// The value of a put does not fit the type that its key keeps. Nothing was changed.
+    #[error("{}; nothing was changed", self.cause())]
+    TypeMismatch {
+        /// The namespace.
+        namespace: String,
+        /// The key.
+        key: Bytes,
+        /// The name of the type, such as `json` or `list`.
+        stored: String,
+    },
 }
 
 macro_rules! codes {
@@ -461,6 +471,15 @@ impl Error {
                 first_cluster,
             } => two_clusters(address, cluster, first, first_cluster),
 
+            Self::TypeMismatch {
+                namespace,
+                key,
+                stored,
+            } => format!(
+                "key {} in namespace {namespace:?} has the type {stored}, and the value does not fit it",
+                key.escape_ascii()
+            ),
+
             // A change of the membership is refused.
             Self::QuorumAtRisk {
                 voters,
@@ -569,6 +588,7 @@ impl Error {
             // Do not use `OutcomeUnknown` here, because that code invites retries until the tag is forgotten.
             Self::ReplyErased { .. } => ErrorCode::Compacted,
             Self::NotErased { .. } => ErrorCode::NotErased,
+            Self::TypeMismatch { .. } => ErrorCode::WrongType,
         }
     }
 
@@ -586,6 +606,7 @@ impl Error {
             | Self::PreviewOutdated { .. }
             | Self::TimeUnknown { .. }
             | Self::ReplyErased { .. }
+            | Self::TypeMismatch { .. }
             | Self::InProgress { .. } => false,
             error => !error.is_retryable(),
         }

@@ -4,8 +4,8 @@ use super::Client;
 use crate::{
     error::Error,
     protocol::{
-        Command, Payload, ReadSteps, Run, Step, StepResult, TypedList, TypedPage, TypedPut,
-        WholeList, WholePage,
+        Command, Payload, ReadSteps, ReportedWrite, Run, Step, StepResult, TypedList, TypedPage,
+        TypedPut, WholeList, WholePage, WriteReport,
     },
     types::{
         Comparison, Condition, Consistency, Delete, Entry, Get, List, Moment, Operation, PutReply,
@@ -18,6 +18,18 @@ impl Client {
     /// Stores a value with its type.
     pub async fn put_typed(&self, typed: TypedPut) -> Result<PutReply, Error> {
         <TypedPut as Payload<Command>>::reply(self.apply(&typed.into_command()).await?)
+    }
+
+    /// Writes, and returns what the write has replaced.
+    ///
+    /// The report has only the results if the cluster is not upgraded yet, which then gets the plain write. The same
+    /// holds for a large change that outlasts its request.
+    pub async fn write_reported(&self, write: ReportedWrite) -> Result<WriteReport, Error> {
+        let outcome = match self.apply(&Box::new(write.clone()).into()).await {
+            Err(Error::UpgradeRequired { .. }) => self.apply(&write.into_plain()).await,
+            outcome => outcome,
+        };
+        outcome?.try_into()
     }
 
     /// Stores all values or none. Returns `None` if a comparison or a condition does not hold.

@@ -23,11 +23,12 @@ use super::{
     Actions, AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog,
     Configure, Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault, FirstPlace,
     HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
-    OnCollection, Place, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
+    OnCollection, Place, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, ReportedWrite,
+    Requeue, Reread,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
-    TypedPut, Undo, WatchedRun, WholeList, WholePage, etcd,
+    TypedPut, Undo, WatchedRun, WholeList, WholePage, WriteReport, etcd,
     generate::{FromPayload, Payload, Request, Retry, mismatch, payload, requests, second, since},
 };
 use crate::{error::Error, types::*};
@@ -119,6 +120,8 @@ requests! {
         SetUser(SetUser)                           -> Access(Revision),             NeedsTag, Since::RELEASE_7;
         /// Changes settings of the cluster.
         SetClusterSettings(SetClusterSettings)     -> Done,                         NeedsTag, Since::RELEASE_7;
+        /// Writes, and reports what the write has replaced.
+        Reported(Box<ReportedWrite>)               -> Reported(Box<WriteReport>),   retry_of_reported(it), Since::RELEASE_7;
     }
 }
 
@@ -170,6 +173,7 @@ pub enum Outcome {
     Started(Revision),
     Etcd(etcd::Reply),
     Configured(Box<Description>),
+    Reported(Box<WriteReport>),
 }
 
 requests! {
@@ -391,6 +395,15 @@ fn retry_of_txn(txn: &Txn) -> Retry {
     match txn.operations().all(only_reads) {
         true => OnlyReads,
         false => NeedsTag,
+    }
+}
+
+fn retry_of_reported(write: &ReportedWrite) -> Retry {
+    match write {
+        ReportedWrite::Txn(txn) => retry_of_txn(txn),
+        ReportedWrite::Put { .. } | ReportedWrite::Delete(_) | ReportedWrite::DeletePrefix(_) => {
+            NeedsTag
+        }
     }
 }
 

@@ -297,6 +297,7 @@ impl Failure {
                 | Error::ValueNotKept { .. }
                 | Error::UndoConflict { .. }
                 | Error::UndoAmbiguous { .. }
+                | Error::TypeMismatch { .. }
                 | Error::PreviewOutdated { .. }
                 | Error::Forbidden { .. },
             ) => message.into(),

@@ -374,6 +374,7 @@ fn commands(lease: LeaseId, past: Revision) -> Vec<Row<Command>> {
         (limit_history(MAX_HISTORY_BYTES), SOME, OK),
         (Put { previous: true, ..Put::new(DATA, "large", vec![b' '; MIB]) }.into(), 40, OK),
         (Command::PutTyped(TypedPut { put: Put::new(DATA, "large", vec![b' '; MIB]), value_type: Some(ValueType::Text) }), SOME, OK),
+        (Box::new(common::protocol::ReportedWrite::Put { typed: TypedPut { put: Put::new(DATA, "large", vec![b' '; MIB]), value_type: None }, is_yaml_scalar: false }).into(), SOME, OK),
         (Touch { namespace: name(), key: "large".into(), ..Touch::default() }.into(), 100, OK),
         (Increment { namespace: name(), key: "large".into(), ..Increment::default() }.into(), SOME, Some(ErrorCode::NotAnInteger)),
         (overwrite("large".into()).into(), 100, OK),

@@ -225,6 +225,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (Command::CreateEtcdToken(etcd::CreateToken { token, namespace: tenant() }), false),
         (Command::Etcd(etcd::Write { namespace: tenant(), action: etcd::Action::Txn(etcd::Operation::Put(write).into()) }), true),
         (Command::PutTyped(TypedPut { put: put.clone(), value_type: Some(ValueType::Text) }), true),
+        (Box::new(common::protocol::ReportedWrite::Put { typed: TypedPut { put: put.clone(), value_type: None }, is_yaml_scalar: false }).into(), true),
         (put.into(), true),
         (delete.into(), false),
         (DeletePrefix { namespace: shop(), prefix: other.clone() }.into(), false),

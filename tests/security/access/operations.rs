@@ -349,6 +349,9 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("PUT", "/v1/kv/N/K", "1")), Some("SET K 1")),
         row("put with a type", Write, |n, k| write(Command::PutTyped(protocol::TypedPut { put: Put::new(n, k, "1"), value_type: Some(ValueType::Json) })),
             None, None),
+        row("put with a report", Write, |n, k| write(Box::new(protocol::ReportedWrite::Put {
+            typed: protocol::TypedPut { put: Put::new(n, k, "1"), value_type: None }, is_yaml_scalar: false,
+        })), None, None),
         row("touch", Write, |n, k| write(Touch { namespace: n, key: k.into(), ..Touch::default() }),
             Some(("PATCH", "/v1/kv/N/K?no_ttl=true", "")), Some("PERSIST K")),
         row("increment", Write, |n, k| write(Increment { namespace: n, key: k.into(), ..Increment::default() }),

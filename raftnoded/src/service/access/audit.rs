@@ -336,6 +336,7 @@ impl AuditLog {
             Outcome::Edited(reply) => reply.revision,
             Outcome::ItemsAdded(reply) => reply.revision,
             Outcome::Txn(reply) => reply.revision,
+            Outcome::Reported(report) => report.reply.revision,
             Outcome::Ran(reply) => reply.revision,
             _ => return,
         };

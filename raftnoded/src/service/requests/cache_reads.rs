@@ -14,8 +14,10 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    protocol::{CacheInfo, Command, NoteReads, Outcome, Query, QueryReply, Step, StepResult},
-    types::{Get, Operation, TxnResult},
+    protocol::{
+        CacheInfo, Command, NoteReads, Outcome, Query, QueryReply, ReportedWrite, Step, StepResult,
+    },
+    types::{Get, Operation, Txn, TxnReply, TxnResult},
 };
 use foldhash::HashSet;
 
@@ -210,25 +212,23 @@ impl CacheReads {
                 let steps = command.as_run().map_or(&[][..], |run| &run.steps);
                 self.note_steps(steps, ran.results.as_deref().unwrap_or_default());
             }
-            (Command::Txn(txn), Outcome::Txn(ran)) => {
-                let operations = if ran.succeeded {
-                    &txn.then
-                } else {
-                    &txn.otherwise
-                };
-                let reads = operations
-                    .iter()
-                    .zip(&ran.results)
-                    .filter_map(|both| match both {
-                        (Operation::Get(get), TxnResult::Get(entry)) => {
-                            Some((&*get.namespace, &get.key, Some(entry.is_some())))
-                        }
-                        _ => None,
-                    });
-                self.note(reads);
+            (Command::Txn(txn), Outcome::Txn(reply)) => self.note_txn(txn, reply),
+            (Command::Reported(write), Outcome::Reported(report)) => {
+                if let ReportedWrite::Txn(txn) = &**write {
+                    self.note_txn(txn, &report.reply);
+                }
             }
             _ => {}
         }
+    }
+
+    fn note_txn(&self, txn: &Txn, reply: &TxnReply) {
+        self.note(txn.ran(reply).filter_map(|both| match both {
+            (Operation::Get(get), TxnResult::Get(entry)) => {
+                Some((&*get.namespace, &get.key, Some(entry.is_some())))
+            }
+            _ => None,
+        }));
     }
 
     /// Notes the key of a script's step, if that reads one.

@@ -2,7 +2,7 @@
 //!
 //! | path | starts in | also uses |
 //! | --- | --- | --- |
-//! | a write | [`write`](mod@write) | [`reply_size`], [`admission`], [`script`], [`propose`], [`large_change`] |
+//! | a write | [`write`](mod@write) | [`reply_size`], [`admission`], [`script`], [`propose`], [`large_change`], [`report`] |
 //! | a read | [`read`] | [`query`], [`history`], [`large_read`], [`erasure`], [`cache_reads`] |
 //! | a watch | [`watch`] | [`bitmap_events`] |
 
@@ -17,6 +17,7 @@ mod propose;
 pub(super) mod query;
 pub(super) mod read;
 pub(super) mod reply_size;
+mod report;
 pub(super) mod script;
 pub(super) mod watch;
 pub(super) mod write;

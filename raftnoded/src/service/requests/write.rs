@@ -30,6 +30,7 @@ use super::{
     cache_reads::CacheReads,
     large_change::LargeChanges,
     propose::propose,
+    report,
     script::Rehearsals,
 };
 use crate::service::{
@@ -133,7 +134,7 @@ impl Writes {
 
         // All attempts share one audit line. The loop breaks only if the command has started a large change.
         let mut line = None;
-        let (revision, user) = loop {
+        let (revision, permit) = loop {
             // Check the rights.
             let permit = self
                 .permits
@@ -208,7 +209,7 @@ impl Writes {
             let result = match proposed {
                 // The entry had no effect, so it is safe to check and propose it again.
                 Ok(Err(refusal)) if refusal.is_outdated() => continue,
-                Ok(Ok(Outcome::Started(revision))) => break (revision, author.user),
+                Ok(Ok(Outcome::Started(revision))) => break (revision, permit.clone()),
                 Ok(reply) => reply.map_err(Error::from),
                 Err(error) => Err(error),
             };
@@ -220,16 +221,18 @@ impl Writes {
                 self.cache_reads.note_command(command, outcome);
             }
             self.audit.record_write(call.sender, line, &result);
-            return result;
+            return report::complete(replica, &permit, command, result?);
         };
 
         // The large change continues in later log entries. Wait for its end without delaying other exclusive commands.
         drop(turn);
-        Box::pin(
+        let user = permit.author().user;
+        let ending = Box::pin(
             self.large_changes
                 .outcome(revision, user, call.reply_deadline()),
-        )
-        .await
+        );
+        let outcome = ending.await?;
+        report::complete(replica, &permit, command, outcome)
     }
 
     /// Returns the settings of this leader that go into the log with a command. All members apply it with these.

@@ -33,6 +33,7 @@ mod level;
 mod message;
 mod namespace;
 mod put;
+mod report;
 pub(super) mod rights;
 mod run;
 mod schedule;

@@ -153,7 +153,7 @@ pub use reads::past::{
     sieve::{Sieve, sift},
 };
 pub use reads::preview::preview_delete;
-pub use reads::reach::undo_reach;
+pub use reads::reach::{retention_of, undo_reach};
 pub use reads::usage::{describe, namespaces};
 pub use reads::whole::list_whole;
 pub use refusal::{Refusal, Reply, StoreError, StoredReply};

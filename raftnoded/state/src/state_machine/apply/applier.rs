@@ -18,7 +18,7 @@ use std::borrow::Borrow;
 use common::{
     Error,
     protocol::{
-        Command, Outcome,
+        Command, Outcome, ReportedWrite,
         etcd::{Action::Txn, Operation},
     },
     snapshot::Position,
@@ -353,6 +353,7 @@ fn reads_history(command: &Command) -> bool {
             | Command::PurgeHistory(_)
             | Command::CreateEtcdNamespace(_)
     ) || matches!(command, Command::Etcd(write) if etcd::needs_history(write))
+        || matches!(command, Command::Reported(write) if matches!(**write, ReportedWrite::DeletePrefix(_)))
 }
 
 /// Returns the revision of the last change of rights. The context caches it, because each command of a user needs it.

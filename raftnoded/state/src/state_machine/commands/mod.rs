@@ -12,6 +12,7 @@
 //! | [`settings`] | Changes all settings of a namespace at once. |
 //! | [`etcd`] | Runs the requests of etcd clients. |
 //! | [`undo`] | Reverts changes. |
+//! | [`report`] | Keeps the type of a key, and tells what a write has replaced. |
 //! | [`txn`] | Runs native transactions. |
 //! | [`float`] | Adds decimal numbers. |
 //! | [`edit`] | Changes a part of a value. |
@@ -49,6 +50,7 @@ mod level;
 mod moves;
 mod namespace;
 mod put;
+mod report;
 pub(super) mod run;
 pub(super) mod schedule;
 pub(super) mod script;
@@ -80,6 +82,7 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::Edit(edit) => Outcome::Edited(edit::edit(store, edit)?),
         Command::Rename(rename) => Outcome::Renamed(moves::rename(store, rename)?),
         Command::Txn(txn) => Outcome::Txn(txn::run(store, txn)?),
+        Command::Reported(write) => report::run(store, write)?,
         Command::Run(run) => Outcome::Ran(run::run(store, run)?),
         Command::Actions(actions) => Outcome::Ran(run::first_action(store, actions)?),
         // The leader replaces it, because only the leader can check it.

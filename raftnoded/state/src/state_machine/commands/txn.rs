@@ -2,7 +2,9 @@
 
 use std::cmp::Ordering;
 
-use common::types::{Comparison, Operation, Operator, Target, Txn, TxnReply, TxnResult};
+use common::types::{
+    Comparison, Operation, Operator, Put, PutReply, Target, Txn, TxnReply, TxnResult,
+};
 
 use super::{
     delete,
@@ -18,7 +20,18 @@ use crate::state_machine::layout::record::EntryHead;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
+/// A function that applies the puts of a transaction.
+type ApplyPut<'f> = &'f mut dyn FnMut(&mut Store<'_>, &Put) -> Result<PutReply, StoreError>;
+
 pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
+    run_with(store, txn, &mut put::put)
+}
+
+pub(super) fn run_with(
+    store: &mut Store<'_>,
+    txn: &Txn,
+    apply_put: ApplyPut<'_>,
+) -> Result<TxnReply, StoreError> {
     let puts = txn.then.iter().map(|operation| match operation {
         Operation::Put(put) => Some((&*put.namespace, &*put.key)),
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
@@ -32,7 +45,7 @@ pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
         false => &txn.otherwise,
     };
     let step = |store: &mut Store<'_>, rest: &[Operation], results: &mut Vec<TxnResult>| {
-        take(store, &rest[0]).map(|result| results.push(result))
+        take(store, &rest[0], apply_put).map(|result| results.push(result))
     };
     let results = execute(store, operations, Mode::Atomic, size, step)?;
     Ok(TxnReply {
@@ -52,9 +65,13 @@ pub(crate) fn all_hold(store: &Store<'_>, comparisons: &[Comparison]) -> Result<
     Ok(true)
 }
 
-fn take(store: &mut Store<'_>, operation: &Operation) -> Result<TxnResult, StoreError> {
+fn take(
+    store: &mut Store<'_>,
+    operation: &Operation,
+    apply_put: ApplyPut<'_>,
+) -> Result<TxnResult, StoreError> {
     Ok(match operation {
-        Operation::Put(put) => TxnResult::Put(put::put(store, put)?),
+        Operation::Put(put) => TxnResult::Put(apply_put(store, put)?),
         Operation::Get(get) => {
             let found = lookup::shown(store, &get.namespace, &get.key)?;
             let entry = found.map(|found| {

@@ -3,7 +3,10 @@
 //! A history may hold more than its limits allow, until the leader's next steps remove that. So the reach is read from
 //! a scratch state, to which those steps were applied.
 
-use common::types::UndoReach;
+use common::{
+    protocol::Retention,
+    types::{Revision, UndoReach},
+};
 use raftnoded_base::engine::Reader;
 
 use crate::state_machine::context::Context;
@@ -62,4 +65,21 @@ pub fn undo_reach(
         })?;
     }
     Ok(Some(reach))
+}
+
+/// Returns whether the history of a namespace has the changes of a revision now.
+///
+/// # Errors
+/// If the namespace does not exist.
+pub fn retention_of(
+    view: &dyn Reader,
+    name: &str,
+    revision: Revision,
+) -> Result<Retention, StoreError> {
+    let id = namespace::require(view, name)?.id;
+    Ok(match history::find(view, id)? {
+        Some(history) if history.floor < revision => Retention::Kept,
+        Some(_) => Retention::Dropped,
+        None => Retention::NoHistory,
+    })
 }

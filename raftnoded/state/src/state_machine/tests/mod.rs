@@ -31,6 +31,7 @@ mod random;
 mod recent;
 mod rehearsal;
 mod released;
+mod reports;
 mod retention;
 mod schedule;
 mod settings;

@@ -21,11 +21,20 @@ pub(crate) fn has_erased(
     command: &Command,
     outcome: &mut Outcome,
 ) -> Result<bool, EngineError> {
-    let has_succeeded = matches!(outcome, Outcome::Txn(reply) if reply.succeeded);
+    let has_succeeded = matches!(outcome, Outcome::Txn(reply) if reply.succeeded)
+        || matches!(outcome, Outcome::Reported(report) if report.reply.succeeded);
     let Values { revision, mut all } = Values::of(outcome);
     if all.is_empty() || Erasure::of(state)?.latest <= revision {
         return Ok(false);
     }
+
+    // The values of a report come from the same keys as those of the plain write.
+    let mut plain = None;
+    if let Command::Reported(write) = command {
+        plain = Some(write.clone().into_plain());
+    }
+    let command = plain.as_ref().unwrap_or(command);
+
     all.dedup_by_key(|value| value.result);
     for value in all {
         // The log entry of a retried script has no steps, and a script can read any namespace.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::{
     protocol::{Answer, Outcome, Patched, StepResult},
-    types::{Element, Entry, TxnResult},
+    types::{Element, Entry, TxnReply, TxnResult},
 };
 
 /// The values in an outcome, in the order of its results.
@@ -36,16 +36,8 @@ impl<'a> Values<'a> {
                 values.revision = reply.revision;
                 values.add_entries(0, &mut reply.previous);
             }
-            Outcome::Txn(reply) => {
-                values.revision = reply.revision;
-                for (number, result) in reply.results.iter_mut().enumerate() {
-                    match result {
-                        TxnResult::Get(entry) => values.add_entries(number, entry),
-                        TxnResult::Put(it) => values.add_entries(number, &mut it.previous),
-                        TxnResult::Deleted(it) => values.add_entries(number, &mut it.previous),
-                    }
-                }
-            }
+            Outcome::Txn(reply) => values.add_txn(reply),
+            Outcome::Reported(report) => values.add_txn(&mut report.reply),
             Outcome::Ran(reply) => {
                 values.revision = reply.revision;
                 for (number, result) in reply.results.iter_mut().flatten().enumerate() {
@@ -83,6 +75,17 @@ impl<'a> Values<'a> {
         }
 
         values
+    }
+
+    fn add_txn(&mut self, reply: &'a mut TxnReply) {
+        self.revision = reply.revision;
+        for (number, result) in reply.results.iter_mut().enumerate() {
+            match result {
+                TxnResult::Get(entry) => self.add_entries(number, entry),
+                TxnResult::Put(put) => self.add_entries(number, &mut put.previous),
+                TxnResult::Deleted(delete) => self.add_entries(number, &mut delete.previous),
+            }
+        }
     }
 
     fn add_step(&mut self, number: usize, result: &'a mut StepResult) {
