@@ -109,7 +109,7 @@ async fn a_refused_file_stores_nothing_and_a_dry_run_says_why() {
 }
 
 #[tokio::test]
-async fn a_large_replacement_overwrites_no_concurrent_write() {
+async fn a_large_replacement_shows_a_concurrent_write_before_it_replaces_it() {
     let (cluster, raftctl, direct) = single().await;
     let file = cluster.directory().join("keys.csv");
     let path = file.to_str().expect("path in UTF-8");
@@ -134,7 +134,7 @@ async fn a_large_replacement_overwrites_no_concurrent_write() {
         let first = first.text();
         let seen = first.trim().rsplit('\t').next().expect("revision");
         write("changed,new\nother,new\nadded,new\n", value);
-        let mut arguments = vec!["-q", "import", namespace, path, "--replace"];
+        let mut arguments = vec!["import", namespace, path, "--replace"];
         if is_guarded {
             arguments.extend(["--unless-changed-since", seen]);
         }
@@ -144,17 +144,53 @@ async fn a_large_replacement_overwrites_no_concurrent_write() {
             direct.put(namespace, key, "theirs").await.expect("put");
         }
         terminal.press("y");
+        if !is_guarded {
+            terminal.expect("theirs");
+            terminal.expect("Continue?");
+            terminal.press("y");
+        }
+
         let (shown, code) = terminal.finish();
-        let (expected, other, message) = match is_guarded {
-            true => (4, "other=old", "key \"added\" was created in revision"),
-            false => (0, "other=new", "differs from the source (3 of this kind"),
-        };
-        assert!(code == expected && shown.contains(message), "{shown}");
         let stored = pairs(&raftctl, namespace);
-        assert!(stored[..300].iter().all(|it| it.ends_with(value)));
-        let theirs = ["added=theirs", "changed=theirs", "deleted=theirs", other];
-        assert_eq!(stored[300..], theirs);
+        assert!(stored[..300].iter().all(|pair| pair.ends_with(value)));
+        if is_guarded {
+            assert!(code == 4 && shown.contains("was changed in"), "{shown}");
+            let theirs = [
+                "added=theirs",
+                "changed=theirs",
+                "deleted=theirs",
+                "other=old",
+            ];
+            assert_eq!(stored[300..], theirs);
+        } else {
+            assert_eq!(code, 0, "{shown}");
+            assert_eq!(stored[300..], ["added=new", "changed=new", "other=new"]);
+        }
     }
+}
+
+#[tokio::test]
+async fn a_replacement_deletes_a_key_that_appears_while_it_asks() {
+    let (cluster, raftctl, direct) = single().await;
+    let file = cluster.directory().join("app.env");
+    let path = file.to_str().expect("path in UTF-8");
+    fs::write(&file, "A=1\n").expect("file");
+    direct.put("default", "early", "1").await.expect("put");
+
+    let mut terminal = Terminal::raftctl(
+        cluster.address(0),
+        &["import", "default", path, "--replace"],
+    );
+    terminal.expect("Continue?");
+    direct.put("default", "late", "1").await.expect("put");
+    terminal.press("y");
+    terminal.expect("late");
+    terminal.expect("Continue?");
+    terminal.press("y");
+
+    let (shown, code) = terminal.finish();
+    assert_eq!(code, 0, "{shown}");
+    assert_eq!(pairs(&raftctl, "default"), ["A=1"]);
 }
 
 #[tokio::test]

@@ -400,7 +400,7 @@ async fn a_dry_run_names_all_keys_that_do_not_fit_and_an_option_skips_them() {
         refused.stderr
     );
     assert!(
-        refused.stderr.contains("--skip-too-large"),
+        refused.stderr.contains("--skip-unfit"),
         "{}",
         refused.stderr
     );

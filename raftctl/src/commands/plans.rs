@@ -1,14 +1,13 @@
 //! Reads a prefix, and shows a plan that changes it. `import` and `edit` share this.
 
+use std::io::{self, IsTerminal};
+
 use bytes::Bytes;
 use common::{Error, ErrorCode, Rejection, types::Lifetime};
 
 use crate::{
-    formats::{Item, read::excerpt, write::tree::Node},
-    operations::{
-        transfer::plan::{Difference, Plan},
-        types::kind::Type,
-    },
+    formats::{Item, write::tree::Node},
+    operations::transfer::plan::{Difference, Plan},
     output::{
         Exit, Failure, Output, Record, Table, Tone, Value,
         describe::summary,
@@ -56,12 +55,17 @@ pub(super) fn record(Difference { key, old, new }: Difference) -> Record {
         .may_cut()
 }
 
-/// Prints the first changes on stderr, unless the output is quiet.
+/// Prints the first changes on stderr, unless the output is quiet. Only a terminal gets the values, which may be secrets.
 pub(super) fn preview(plan: &Plan, limit: usize, output: &Output) {
     if output.is_quiet() || plan.is_empty() {
         return;
     }
-    let records = Vec::from_iter(plan.changes().take(limit).map(record));
+
+    let describe: fn(Difference) -> Record = match io::stderr().is_terminal() {
+        true => record,
+        false => |change| action(change.key, change.new, change.old.is_some()),
+    };
+    let records = Vec::from_iter(plan.changes().take(limit).map(describe));
     output.preview(|style| Table::default().part(&records, style));
     if let more @ 1.. = plan.changes().count() - records.len() {
         let more = counted(more as u64, "more change");
@@ -69,43 +73,27 @@ pub(super) fn preview(plan: &Plan, limit: usize, output: &Output) {
     }
 }
 
-/// Warns of the first keys whose type changes. YAML makes that easy: `NO` is a boolean, and `1.10` a number.
-pub(super) fn warn_of_types(plan: &Plan, state: &State, output: &Output) {
-    let mut changes = plan.puts.iter().filter_map(|(new, _)| {
-        let (old, old_type) = state.get(&new.key)?;
-        let change =
-            Type::of(&old.value, old_type).change_to(Type::of(&new.value, new.value_type))?;
-        Some(format!(
-            "the type of key {} changes {change}",
-            excerpt(&new.key)
-        ))
-    });
-    for text in changes.by_ref().take(MAX_SHOWN) {
-        output.caution(&text);
-    }
-    if let more @ 1.. = changes.count() {
-        let more = counted(more as u64, "more key");
-        output.caution(format!("the type of {more} changes"));
-    }
-}
-
-/// Describes the change of a key.
-pub(super) fn change(key: &Bytes, new: Option<&Item>, exists: bool) -> Record {
+/// Names a key, and what happens to it.
+fn action(key: &Bytes, new: Option<&Item>, exists: bool) -> Record {
     let (action, tone) = match (new, exists) {
         (None, _) => ("delete", Tone::Bad),
         (_, false) => ("add", Tone::Good),
         (_, true) => ("change", Tone::Warning),
     };
+    let record = Record::new().field("action", action).tone(tone);
+    record.field("key", key).tone(Tone::Accent)
+}
+
+/// Describes the change of a key, with its new value.
+pub(super) fn change(key: &Bytes, new: Option<&Item>, exists: bool) -> Record {
     let ttl = match new.map(|it| it.lifetime) {
         Some(Lifetime::Ttl(ttl)) => Some(Value::Millis(ttl)),
         _ => None,
     };
     let shown = new.and_then(|it| Some(summary(it.collection.as_ref()?.so_far)));
-    let record = Record::new().field("action", action).tone(tone);
-    let record = record.field("key", key).tone(Tone::Accent);
-    let record = record
+    action(key, new, exists)
         .field("value", new.map(|it| &it.value))
         .shown(shown)
-        .last();
-    record.field("ttl_ms", ttl)
+        .last()
+        .field("ttl_ms", ttl)
 }

@@ -32,6 +32,9 @@ const MAX_RECORD_BYTES: usize = 128 * 1024 * 1024;
 /// The size of an operation in a transaction, without its key and value.
 const OVERHEAD: usize = 64;
 
+/// The size to which a batch may grow, so that a list stays in one.
+const MAX_LIST_BYTES: usize = 16 * MAX_DELETE_BYTES;
+
 /// The maximum number of blocks of a Bloom filter in a batch.
 const MAX_BLOCKS: usize = 500;
 
@@ -45,6 +48,8 @@ pub(crate) struct Item {
     pub(crate) value_type: Option<ValueType>,
     /// Whether it comes from a document with types, where a value without one is a string.
     pub(crate) is_leaf: bool,
+    /// The stem of the outermost list that it belongs to: the start of the keys of the elements, such as `hosts/`.
+    pub(crate) list: Option<Bytes>,
     /// A lease is one of etcd.
     pub(crate) lifetime: Lifetime,
     /// The time from which its TTL counts, if it comes from a running server.
@@ -85,6 +90,7 @@ impl Item {
             value: value.into(),
             value_type: None,
             is_leaf: false,
+            list: None,
             lifetime: Lifetime::Default,
             read_at: None,
             filter: None,
@@ -188,10 +194,17 @@ impl Batches {
             first.line = item.line;
             return None;
         }
+
+        // A list is one value, so it exceeds the limits. The writer splits a batch that the cluster refuses.
+        let last = self.batch.last();
+        let has_room = match item.list.is_some() && last.is_some_and(|last| last.list == item.list)
+        {
+            true => self.size + item.size() <= MAX_LIST_BYTES,
+            false => self.batch.len() < self.limit && self.size + item.size() <= MAX_DELETE_BYTES,
+        };
         let fits = !item.is_alone()
             && !self.batch.first().is_some_and(Item::is_alone)
-            && self.batch.len() < self.limit
-            && self.size + item.size() <= MAX_DELETE_BYTES
+            && has_room
             && !self.keys.contains(&item.key);
         let full = (!fits && !self.batch.is_empty()).then(|| self.take());
         self.size += item.size();

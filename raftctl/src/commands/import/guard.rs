@@ -20,20 +20,11 @@ use crate::{
     formats::{read::excerpt, shape::folders_above},
     operations::transfer::plan::{Plan, Wanted},
     output::{
-        Exit, Failure, Output, Tally, command, hint,
+        Exit, Failure, command, hint,
         shell::{option, word},
-        text::counted,
-        warning,
     },
     waiting::prefix::{Prefix, State},
 };
-
-/// A change of a key that the import would revert.
-struct NewerChange {
-    /// The word for the message: "created", "changed" or "deleted".
-    how: &'static str,
-    revision: Revision,
-}
 
 /// Fails if a plan overwrites, deletes or brings back a key that has changed after `since`. The plan was made at the
 /// revision `now`, which is 0 if the namespace is missing.
@@ -47,104 +38,71 @@ pub(super) async fn check(
         return Err(future_revision(since, now));
     }
 
-    let mut newer = written_since(plan, since);
-    let added = Vec::from_iter(plan.changes().filter(|change| change.old.is_none()));
-    if since == now || (newer.is_empty() && added.is_empty()) {
-        return Ok(());
-    }
-
-    // Ask the history which of the added keys were deleted. Its answer also shows that the hint can offer a diff.
     let scope = word(&prefix.namespace) + &option("prefix", &prefix.prefix);
-    let mut hint = "export the keys again, and repeat your edit there".to_owned();
-    match (removed(prefix, since, now).await, added.first()) {
-        (Ok(removed), _) => {
-            for name in added.iter().flat_map(|change| key_and_folders(change.key)) {
-                if let Some((key, &revision)) = removed.get_key_value(name) {
-                    let how = "deleted";
-                    newer.insert(key.clone(), NewerChange { how, revision });
-                }
-            }
+    let program = invocation.program();
+    let reverts = |key: &[u8], how: &str, revision: Revision| {
+        let key = excerpt(key);
+        let message =
+            format!("key {key} was {how} in revision {revision}, and the import would revert that");
+        conflict(message).with_hint(format!(
+            "`{program} diff {scope} --from {since}` shows what has changed; export the keys again, and repeat your edit there"
+        ))
+    };
 
-            let diff = format!("{} diff {scope} --from {since}", invocation.program());
-            hint = format!("`{diff}` shows what has changed; {hint}");
+    for old in plan.changes().filter_map(|change| change.old) {
+        if old.create_revision > since {
+            return Err(reverts(&old.key, "created", old.create_revision));
         }
-        // The result depends on the history alone, so refuse rather than guess.
-        (Err(error), Some(first_added)) if newer.is_empty() => {
-            let edit = format!("{} edit {scope}", invocation.program());
-            return Err(unknown(first_added.key, since, error, &edit));
+        if old.revision > since {
+            return Err(reverts(&old.key, "changed", old.revision));
         }
-        // A conflict is known already, and is more useful to report than this error.
-        (Err(_), _) => {}
     }
 
-    match describe(&newer) {
-        Some(message) => Err(conflict(message).with_hint(hint)),
+    // Ask the history whether an added key was deleted. Without an answer, refuse rather than guess.
+    let added = Vec::from_iter(plan.changes().filter(|change| change.old.is_none()));
+    let Some(first) = added.first().filter(|_| since != now) else {
+        return Ok(());
+    };
+    let edit = format!("{program} edit {scope}");
+    let removed = removed(prefix, since, now).await;
+    let removed = removed.map_err(|error| unknown(first.key, since, error, &edit))?;
+
+    let mut names = added.iter().flat_map(|change| key_and_folders(change.key));
+    match names.find_map(|name| removed.get_key_value(name)) {
+        Some((key, revision)) => Err(reverts(key, "deleted", *revision)),
         None => Ok(()),
     }
 }
 
-/// Returns the keys that a plan overwrites or deletes, and that were written after `since`.
-fn written_since(plan: &Plan<'_>, since: Revision) -> BTreeMap<Bytes, NewerChange> {
-    let mut newer = BTreeMap::new();
-    for old in plan.changes().filter_map(|change| change.old) {
-        let (how, revision) = if old.create_revision > since {
-            ("created", old.create_revision)
-        } else if old.revision > since {
-            ("changed", old.revision)
-        } else {
-            continue;
-        };
-        newer.insert(old.key.clone(), NewerChange { how, revision });
-    }
-    newer
-}
-
-/// Returns a message that names the first key, and counts the others. Returns `None` if there are no changes.
-fn describe(newer: &BTreeMap<Bytes, NewerChange>) -> Option<String> {
-    let (key, NewerChange { how, revision }) = newer.first_key_value()?;
-    let key = excerpt(key);
-    let mut message =
-        format!("key {key} was {how} in revision {revision}, and the import would revert that");
-
-    let others = newer.len() - 1;
-    if others > 0 {
-        message += &format!(" and {}", counted(others as u64, "other newer change"));
-    }
-    Some(message)
-}
-
-/// Lets the keys that exist keep their TTLs, and warns where the source disagrees on whether a key expires.
+/// Lets the keys that exist keep their TTLs. Fails if the source disagrees on whether a key expires.
 ///
 /// A change of only the TTL changes no revision, so [`check`] cannot tell whether a TTL is newer than the source.
-pub(super) fn keep_lifetimes(wanted: &mut Wanted, state: &State, output: &Output) {
-    let mut warnings = Tally::default();
+pub(super) fn keep_lifetimes(wanted: &mut Wanted, state: &State) -> Result<(), Failure> {
     for old in &state.entries {
         let Some(new) = wanted.get_mut(&old.key) else {
             continue;
         };
 
         // Discard the lifetime from the source, as if the source had none for this key.
-        let in_source = std::mem::replace(&mut new.lifetime, Lifetime::Default);
-
-        let source_disagrees = match in_source {
+        let source_disagrees = match std::mem::take(&mut new.lifetime) {
             Lifetime::Ttl(_) => old.ttl.is_none(),
             Lifetime::Forever => old.ttl.is_some(),
             _ => false,
         };
         if source_disagrees {
             let key = excerpt(&old.key);
-            let text =
-                format!("key {key} keeps its expiry, which may be newer than that of the source");
-            output.verbose(&text);
-            warnings.add("expiry", &text);
+            let message =
+                format!("the expiry of key {key} differs from the source, and may be newer");
+            return Err(
+                conflict(message).with_hint("without --unless-changed-since, the source decides")
+            );
         }
     }
-
-    warnings.lines().for_each(|line| warning(&line));
+    Ok(())
 }
 
 /// Creates the failure of the guard. Unlike a failed condition, `--quiet` does not hide it.
-pub(super) fn conflict(message: String) -> Failure {
+fn conflict(message: String) -> Failure {
     Failure::new(Exit::PRECONDITION, "changed_since", message)
 }
 

@@ -1,128 +1,135 @@
-//! Finds lists that an import without `--replace` mixes with older ones.
+//! Makes a list one value for an import without `--replace`.
+//!
+//! The elements of a list are numbered keys. Writing them one by one would leave the end of a longer list, and programs
+//! would read a list that no file ever had. So `--on-conflict` applies to a list as a whole.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    future::ready,
-    hash::{BuildHasher, RandomState},
-    pin::pin,
-};
+use std::{collections::HashSet, future::ready};
 
 use bytes::Bytes;
 use common::{
-    Client, Error, Rejection,
+    Client, Error, ErrorCode,
     types::{Entry, ValueType},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::Args;
 use crate::{
-    formats::{Item, read::excerpt, shape},
-    operations::transfer::OnConflict,
-    output::{Failure, Output, Tally, text::grouped, warning},
+    formats::Item,
+    operations::transfer::{OnConflict, place::Unit, plan::reason_to_spare},
+    output::Failure,
 };
 
-/// A larger source is no configuration, and its check would take long.
-const MAX_KEYS: usize = 200_000;
-
 /// The number of lists that are read at a time.
-const PARALLEL: usize = 16;
+const PARALLEL: usize = 64;
 
-/// The keys of a document, and its lists.
-#[derive(Default)]
-pub(super) struct Lists {
-    seed: RandomState,
-    /// The hashes of each key and its value.
-    values: HashMap<u64, u64>,
-    /// The prefix of the elements of each list.
-    prefixes: BTreeSet<Bytes>,
+/// The lists in one pass over a source. Each is known by its [stem](Item::list).
+pub(super) struct Lists<'a> {
+    client: &'a Client,
+    args: &'a Args,
+    unit: Unit,
+    seen: HashSet<Bytes>,
+    /// The lists that stay as they are stored.
+    skipped: HashSet<Bytes>,
 }
 
-impl Lists {
-    pub(super) fn add(&mut self, item: &Item) {
-        if self.values.len() > MAX_KEYS {
-            return;
-        }
-        let key = &item.key;
-        self.values
-            .insert(self.seed.hash_one(key), self.seed.hash_one(&item.value));
-        // Java properties number their elements in brackets.
-        let is_first = |at: &usize| {
-            matches!(
-                &key[*at..],
-                b"/0" | [b'/', b'0', b'/', ..] | [b'[', b'0', b']', ..]
-            )
-        };
-        if let Some(at) = (0..key.len()).find(is_first) {
-            self.prefixes.insert(key.slice(..=at));
-        } else if item.value_type == Some(ValueType::Json)
-            && matches!(&item.value[..], b"[]" | b"{}" | b"null" | b"~" | b"")
-        {
-            self.prefixes.insert([key, &b"/"[..]].concat().into());
+/// What becomes of a batch.
+pub(super) struct Settled {
+    /// The keys to write.
+    pub(super) items: Vec<Item>,
+    /// The stored keys of its lists that the new lists lack.
+    pub(super) deletes: Vec<Entry>,
+    /// The number of keys that are left out, because their list exists.
+    pub(super) skipped: u64,
+}
+
+impl<'a> Lists<'a> {
+    pub(super) fn new(client: &'a Client, args: &'a Args, unit: Unit) -> Self {
+        Self {
+            client,
+            args,
+            unit,
+            seen: HashSet::new(),
+            skipped: HashSet::new(),
         }
     }
 
-    /// Warns of each list that has other elements than in the source. It works before and after the import.
-    pub(super) async fn check(&self, client: &Client, args: &Args, output: &Output) {
-        if self.values.len() > MAX_KEYS && !self.prefixes.is_empty() {
-            let most = grouped(MAX_KEYS as u64);
-            return warning(&format!(
-                "the source has more than {most} keys, so old elements of its lists may stay unnoticed"
-            ));
-        }
+    /// Applies `--on-conflict` to the lists that begin in a batch.
+    pub(super) async fn settle(&mut self, mut items: Vec<Item>) -> Result<Settled, Failure> {
+        let mut begun = Vec::from_iter(items.iter().filter_map(|item| Some((item, stem(item)?))));
+        begun.retain(|(_, stem)| self.seen.insert(stem.clone()));
 
-        // Drop the prefixes of nested lists, because the scan of the outer list reads their keys, too. The prefixes are
-        // sorted, so an inner one follows its outer one.
-        let mut outermost = Vec::from_iter(&self.prefixes);
-        outermost.dedup_by(|inner, outer| inner.starts_with(outer));
-        let mut found = stream::iter(outermost)
-            .map(|it| self.old_key(it, client, args))
-            .buffered(PARALLEL);
+        let reads = begun.iter().map(|(first, stem)| self.read(first, stem));
+        let stored: Vec<Vec<Entry>> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
 
-        let mut warnings = Tally::default();
-        while let Some(old) = found.next().await {
-            match old {
-                Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {}
-                Ok(Some(key)) => {
-                    let text = format!(
-                        "a list differs from the source, because the old key {} stays; --replace makes a prefix equal to a file",
-                        excerpt(key)
-                    );
-                    output.verbose(&text);
-                    warnings.add("list", &text);
+        let mut replaced = Vec::new();
+        for ((first, stem), entries) in begun.into_iter().zip(stored) {
+            let Some(old) = entries.first() else { continue };
+            match self.args.on_conflict {
+                OnConflict::Skip => self.skipped.extend([stem]),
+                OnConflict::Fail if !self.args.dry_run => {
+                    let existing = Item::new(first.line, old.key.clone(), "");
+                    return Err(self.unit.exists(&existing));
                 }
-                Err(error) => {
-                    warning(&format!(
-                        "old elements of lists may stay unnoticed: {}",
-                        Failure::from(error).cause()
-                    ));
-                    break;
-                }
+                OnConflict::Fail | OnConflict::Overwrite => replaced.extend(entries),
             }
         }
 
-        warnings.lines().for_each(|line| warning(&line));
+        let count = items.len();
+        items.retain(|item| stem(item).is_none_or(|stem| !self.skipped.contains(&stem)));
+
+        let written: HashSet<_> = items.iter().map(|item| &item.key).collect();
+        let mut deletes = Vec::new();
+        for old in replaced {
+            match reason_to_spare(&old) {
+                _ if written.contains(&old.key) => {}
+                Some(reason) => self.args.allow_sparing(&old.key, reason)?,
+                None => deletes.push(old),
+            }
+        }
+
+        Ok(Settled {
+            skipped: (count - items.len()) as u64,
+            items,
+            deletes,
+        })
     }
 
-    /// Returns the first key of a list that the import leaves different from the source.
-    async fn old_key(
-        &self,
-        prefix: &Bytes,
-        client: &Client,
-        args: &Args,
-    ) -> Result<Option<Bytes>, Error> {
-        let skips = args.on_conflict == OnConflict::Skip;
-        let is_old = |entry: &Entry| match self.values.get(&self.seed.hash_one(&entry.key)) {
-            Some(value) => skips && *value != self.seed.hash_one(&entry.value),
-            None => {
-                entry.key.get(prefix.len()).is_some_and(u8::is_ascii_digit)
-                    && !shape::is_names_key(&entry.key)
-            }
+    /// Returns the stored keys in the place of the list that begins with an item.
+    async fn read(&self, first: &Item, stem: &Bytes) -> Result<Vec<Entry>, Error> {
+        let space = self.client.namespace(&self.args.namespace);
+        let name = stem.slice(..stem.len() - 1);
+        let after = |start: &[u8], byte: u8| [start, &[byte]].concat();
+
+        // A list replaces a value and a map, too. An empty value replaces only a list. `:` follows the digits in ASCII.
+        let range = match first.list {
+            Some(_) => space
+                .list(name.clone())
+                .end(after(&name, stem[name.len()] + 1)),
+            None => space
+                .list(stem.clone())
+                .start(after(stem, b'0'))
+                .end(after(stem, b':')),
         };
-        let mut list = client.namespace(&args.namespace).list(prefix.clone());
-        if !skips {
-            list = list.keys_only();
+        let is_inside = |entry: &Entry| ready(entry.key == name || entry.key.starts_with(stem));
+        let stored: Vec<Entry> = match range.entries().try_filter(is_inside).try_collect().await {
+            Err(error) if error.code() == ErrorCode::NamespaceNotFound => Vec::new(),
+            stored => stored?,
+        };
+
+        // Numbers that do not start at 0 are names, such as ids.
+        let is_first = |entry: &Entry| matches!(entry.key[stem.len()..], [b'0'] | [b'0', b'/', ..]);
+        match first.list.is_some() || stored.iter().any(is_first) {
+            true => Ok(stored),
+            false => Ok(Vec::new()),
         }
-        let mut old = pin!(list.entries().try_filter(|entry| ready(is_old(entry))));
-        Ok(old.try_next().await?.map(|entry| entry.key))
     }
+}
+
+/// Returns the stem of the list that an item belongs to. A null and an empty map may stand where a list was.
+fn stem(item: &Item) -> Option<Bytes> {
+    let is_empty = item.is_leaf
+        && item.value_type == Some(ValueType::Json)
+        && matches!(&item.value[..], b"{}" | b"null" | b"~" | b"");
+    let below = || is_empty.then(|| [&item.key, &b"/"[..]].concat().into());
+    item.list.clone().or_else(below)
 }

@@ -4,7 +4,7 @@ mod apply;
 mod guard;
 mod lists;
 mod preview;
-pub(super) mod replace;
+mod replace;
 mod settings;
 mod source;
 mod write;
@@ -22,10 +22,10 @@ use super::Invocation;
 use crate::{
     args::bytes,
     cluster,
-    formats::read::{Format, Target, leases},
+    formats::read::{Format, Target, excerpt, leases},
     mistakes::{folder::check_prefix, grant, typo},
     operations::transfer::{Destination, OnConflict, check::Options, etcd, place::Unit},
-    output::{Exit, Failure, Hint, Record, Value, hint},
+    output::{Exit, Failure, Hint, Record, Value, hint, text::counted},
     system::signals::Signals,
 };
 
@@ -35,8 +35,11 @@ exports of etcd and Consul, a folder of files, or a running Redis. The format is
 formats would read the text differently, --format must choose. Nested names are joined \
 with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w json`.
 
---replace makes the prefix equal to the source. It shows the differences and writes only those, in \
-one transaction if they fit. `raftctl export NS FILE --nested` turns the keys into JSON or YAML again.
+A list is one value: --on-conflict overwrite replaces all its elements, and skip keeps them all.
+
+--replace makes the prefix equal to the source, or fails. It names the keys that differ and writes \
+only those, in one transaction if they fit. It shows values only on a terminal and with --dry-run. \
+`raftctl export NS FILE --nested` turns the keys into JSON or YAML again.
 
 Someone may change a key while you edit its export. To keep that change, pass the revision that \
 `raftctl export` has printed as --unless-changed-since. If the import would revert a later write or \
@@ -51,10 +54,10 @@ From Redis, each key arrives or is counted as skipped, and warnings name what st
 --dry-run also names the commands that the server has run and raftnode lacks.
 
 --dry-run names all keys that exceed a limit on sizes. An import stops at the first one, unless \
-you pass --skip-too-large.
+you pass --skip-unfit.
 
 An export that was made with --settings creates the namespace with them. A namespace that exists \
-keeps its own, and a warning names the differences.
+must have them already.
 
 A file or a folder is checked before the first write, so a refused one stores nothing. JSON and \
 tables from a pipe are written as they arrive. Then an error names the last line that is stored.
@@ -109,13 +112,16 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
-    /// Skip the keys whose name, value or elements exceed a limit, and name each
-    #[arg(long, conflicts_with = "replace")]
-    skip_too_large: bool,
-    /// Fail if the source has no keys and no settings, as after an error in a pipe
+    /// Go on without the keys and settings that cannot be imported, and leave the keys that cannot be deleted
+    #[arg(long, visible_alias = "skip-too-large")]
+    skip_unfit: bool,
+    /// Accept an empty file, pipe, folder or Redis database
+    #[arg(long, conflicts_with = "fail_if_empty")]
+    allow_empty: bool,
+    /// Fail if the source has no keys and no settings, even if it is a valid document
     #[arg(long)]
     fail_if_empty: bool,
-    /// Maximum number of keys per transaction
+    /// Maximum number of keys per transaction; a list stays in one
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
 }
@@ -149,7 +155,7 @@ impl Args {
             on_conflict: self.rule(),
             replace: self.replace,
             dry_run: self.dry_run,
-            skips_too_large: self.skip_too_large,
+            skips_too_large: self.skip_unfit && !self.replace,
             splits_binary: unit == Unit::Key,
             allows_eviction: false,
         }
@@ -162,15 +168,25 @@ impl Args {
         {
             return narrower;
         }
-        if failure.code() != ErrorCode::TooLarge.as_str() || self.replace || self.skip_too_large {
+        if failure.code() != ErrorCode::TooLarge.as_str() || self.replace || self.skip_unfit {
             return failure;
         }
 
-        let skip = "--skip-too-large imports the other keys";
+        let skip = "--skip-unfit imports the other keys";
         let hint = failure
             .hint()
             .map_or(skip.into(), |first| hint![first, "; ", skip]);
         failure.with_hint(hint)
+    }
+
+    /// Fails for a stored key that the source lacks and an import never deletes, unless the user lets it stay.
+    fn allow_sparing(&self, key: &[u8], reason: &str) -> Result<(), Failure> {
+        if self.skip_unfit {
+            return Ok(());
+        }
+        let message = format!("key {} is not in the source, but {reason}", excerpt(key));
+        Err(Failure::new(Exit::PRECONDITION, "exists", message)
+            .with_hint("--skip-unfit leaves such keys as they are; or delete them first"))
     }
 
     fn check(&self) -> Result<(), Failure> {
@@ -215,7 +231,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .map_err(|failure| args.advise(failure))?;
         reader.bar.finish_and_clear();
         if let Some(settings) = reader.settings.as_ref().filter(|_| args.dry_run) {
-            settings::preview(&args.namespace, settings, &client, invocation).await?;
+            settings::preview(args, settings, &client, invocation).await?;
         }
         match &import.configured {
             Some(created) => created.finish(&client, invocation).await,
@@ -250,19 +266,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let (progress, has_written) = (import.writer.progress(), import.writer.has_written());
 
-    if matches!(ended, Ok(None)) && !args.replace && !import.has_created_namespace() {
-        tokio::select! {
-            () = reader.lists.check(&impatient, args, output) => {}
-            _ = signals.next() => {}
-        }
-    }
     if import.has_created_namespace() {
         typo::note_created(&args.namespace, &client, output).await;
     }
-
-    // A new namespace had no TTLs to lose.
-    let expiries = import.expiries.take();
-    let expiries = expiries.filter(|_| !import.has_created_namespace());
 
     if let Some(created) = &import.configured
         && !matches!(ended, Ok(None))
@@ -337,13 +343,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     output.done(&record)?;
     output.flush()?;
-    if import.has_settings && !import.existing.is_empty() {
-        output.shortfall(settings::incomplete(&args.namespace, &import.existing));
-    }
-    if let Some(mut expiries) = expiries
-        && let Some(note) = expiries.note().await
-    {
-        output.remark(note);
+    if progress.deleted > 0 && !args.replace {
+        let keys = counted(progress.deleted, "old key");
+        output.remark(format!("deleted {keys} in the place of the imported lists"));
     }
     if let Some(count) = evictions.count().await {
         output.shortfall(cluster::evictions(&args.namespace, count));

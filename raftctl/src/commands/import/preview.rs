@@ -2,7 +2,7 @@
 
 use common::Client;
 
-use super::{Args, source::Reader};
+use super::{Args, lists::Lists, source::Reader};
 use crate::{
     commands::plans::change,
     operations::transfer::{
@@ -12,7 +12,7 @@ use crate::{
     output::{Failure, Output, Table, text::counted, warning},
 };
 
-/// Lists the keys that an import would add or change. Then fails if the cluster would refuse one.
+/// Lists the keys that an import would add, change or delete. Then fails if the cluster would refuse one.
 pub(super) async fn run(
     reader: &mut Reader,
     client: &Client,
@@ -30,17 +30,28 @@ pub(super) async fn run(
     let mut check = Check::start(client, options, reader.unit).await?;
 
     let (mut table, mut checked) = (Table::default(), Ok(()));
-    let (mut added, mut changed, mut kept) = (0, 0, 0);
+    let (mut added, mut changed, mut deleted, mut kept) = (0, 0, 0, 0);
+    let mut lists = Lists::new(client, args, reader.unit);
     while let Some(batch) = next {
+        let settled = lists.settle(batch).await?;
+        kept += settled.skipped;
+        deleted += settled.deletes.len() as u64;
+
+        let mut records = Vec::new();
+        for old in &settled.deletes {
+            check.free(old.key.len() as u64 + old.size);
+            records.push(change(&old.key, None, true));
+        }
+
+        let batch = settled.items;
         let stored = check.lookup(&batch).await?;
         if checked.is_ok() {
             checked = check.batch(&batch, &stored).await;
         }
 
-        let mut records = Vec::new();
         let keys = batch.iter().zip(stored);
         for (item, stored) in keys.filter(|(item, _)| item.ends_key() && !item.is_block()) {
-            if args.skip_too_large && check.misfits.contains(&item.key) {
+            if args.skip_unfit && check.misfits.contains(&item.key) {
                 continue;
             }
             let is_same = !item.is_repeat && stored.is_some_and(|it| check.is_same(item, it));
@@ -64,16 +75,20 @@ pub(super) async fn run(
     output.flush()?;
     checked?;
     check.end(reader.settings.is_some()).await?;
-    reader.lists.check(client, args, output).await;
+
+    let deletes = match deleted {
+        0 => String::new(),
+        count => format!(", delete {count}"),
+    };
     let skipped = match reader.skipped + check.misfits.count() {
         0 => String::new(),
         count => format!("; it would skip {}", counted(count, "key")),
     };
     output.note(format!(
-        "nothing was written: the import would add {}, change {changed} and keep {kept}{skipped}",
+        "nothing was written: the import would add {}, change {changed}{deletes} and keep {kept}{skipped}",
         counted(added, "key")
     ));
-    if args.on_conflict == OnConflict::Fail && changed + kept > 0 {
+    if args.on_conflict == OnConflict::Fail && changed + deleted + kept > 0 {
         let text = "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip";
         match output.is_quiet() {
             true => warning(text),

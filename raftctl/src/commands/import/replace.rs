@@ -1,27 +1,27 @@
 //! `raftctl import --replace`: makes a prefix equal to a source.
 //!
-//! Both are compared in memory. No key is written or deleted if it has changed since it was read.
+//! Both are compared in memory. No key is written or deleted if it has changed since it was read. The import plans
+//! again until it has read a prefix that equals the source, or fails.
 
-use common::{Client, types::Revision};
+use common::Client;
 
 use super::{
     Args, Invocation,
-    apply::{Applied, apply},
+    apply::apply,
     guard,
     source::Reader,
     write::{Import, patiently},
 };
 use crate::{
-    commands::plans::{ATTEMPTS, MAX_SHOWN, outpaced, preview, read, record, warn_of_types},
+    commands::plans::{ATTEMPTS, MAX_SHOWN, outpaced, preview, read, record},
     formats::{Item, read::excerpt},
     operations::transfer::{
         check::Check,
         plan::{self, Plan, Wanted},
     },
     output::{
-        Exit, Failure, Output, Tally,
+        Exit, Failure, Output,
         text::{counted, size},
-        warning,
     },
     waiting::prefix::{MAX_BYTES, Prefix},
 };
@@ -43,24 +43,43 @@ pub(super) async fn run(
         prefix: reader.target.prefix.clone(),
     };
 
-    // Start again if another client changes the keys between the read and the write.
-    for _ in 0..ATTEMPTS {
+    let (mut attempts, mut is_written) = (0, false);
+    loop {
         let state = patiently(read(&prefix, output), reader, output).await?;
         if reader.is_flat {
             plan::recognize_flat_export(&mut wanted, &state, &prefix.prefix);
         }
         if args.unless_changed_since.is_some() {
-            guard::keep_lifetimes(&mut wanted, &state, output);
+            guard::keep_lifetimes(&mut wanted, &state)?;
         }
         let plan = Plan::new(wanted.clone(), &state);
 
+        // No comparison covers a key that another client has added, so only this read shows that the import is complete.
+        if is_written && !plan.differs_at(import.writer.progress().revision()) {
+            return Ok(());
+        }
+        if attempts == ATTEMPTS {
+            return Err(outpaced());
+        }
+        if attempts > 0 {
+            output.note("another client has changed the keys, so they are compared again");
+        }
+        attempts += 1;
+
+        for (old, reason) in &plan.spared {
+            args.allow_sparing(&old.key, reason)?;
+        }
         if let Some(since) = args.unless_changed_since {
             let check = guard::check(&plan, [since, state.revision], &prefix, invocation);
             patiently(check, reader, output).await?;
         }
 
-        show(&plan, args, output)?;
-        warn_of_types(&plan, &state, output);
+        if args.dry_run {
+            output.table(plan.changes().map(record))?;
+            output.flush()?;
+        } else {
+            preview(&plan, MAX_SHOWN, output);
+        }
 
         // Find what the cluster would refuse, before anything is written.
         let check = async {
@@ -72,7 +91,9 @@ pub(super) async fn run(
         };
         patiently(check, reader, output).await?;
 
-        import.unchanged = plan.unchanged.len() as u64;
+        if !import.writer.has_written() {
+            import.unchanged = plan.unchanged.len() as u64;
+        }
         if args.dry_run {
             let added = plan.puts.iter().filter(|(_, old)| old.is_none()).count();
             let (changed, deleted, kept) = (
@@ -83,8 +104,6 @@ pub(super) async fn run(
             let added = counted(added as u64, "key");
             let effect = format!("add {added}, change {changed}, delete {deleted} and keep {kept}");
             output.note(format!("nothing was written: the import would {effect}"));
-        }
-        if args.dry_run {
             return Ok(());
         }
 
@@ -103,23 +122,9 @@ pub(super) async fn run(
                 .await?;
         }
 
-        match patiently(apply(&plan, import, args, output), reader, output).await? {
-            Applied::Whole => {
-                let prefix = Prefix {
-                    client: client.with_timeout(invocation.timeout),
-                    ..prefix
-                };
-                verify(&prefix, wanted, import.writer.progress().revision(), output).await;
-                return Ok(());
-            }
-            Applied::Partly => return Ok(()),
-            Applied::Outdated => {
-                output.note("another client has changed the keys, so they are compared again");
-            }
-        }
+        let applied = apply(&plan, &mut import.writer, args.batch as usize, output);
+        is_written = patiently(applied, reader, output).await?;
     }
-
-    Err(outpaced())
 }
 
 async fn collect(reader: &mut Reader, output: &Output) -> Result<Wanted, Failure> {
@@ -145,48 +150,4 @@ async fn collect(reader: &mut Reader, output: &Output) -> Result<Wanted, Failure
         }
     }
     Ok(wanted)
-}
-
-fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {
-    if args.dry_run && !plan.is_empty() {
-        output.table(plan.changes().map(record))?;
-        output.flush()?;
-    } else {
-        preview(plan, MAX_SHOWN, output);
-    }
-    let mut warnings = Tally::default();
-    for (old, reason) in &plan.spared {
-        let text = format!("key {} stays: {reason}", excerpt(&old.key));
-        output.verbose(&text);
-        warnings.add(reason, &text);
-    }
-    warnings.lines().for_each(|line| warning(&line));
-    Ok(())
-}
-
-/// Warns of a key that another client has written just before the import. No comparison covers a new key.
-async fn verify(prefix: &Prefix, wanted: Wanted, written: Option<Revision>, output: &Output) {
-    // The import is complete, so an outage no longer fails it.
-    let Ok(state) = prefix.read(None, output).await else {
-        return;
-    };
-    let plan = Plan::new(wanted, &state);
-    let changed = plan
-        .puts
-        .iter()
-        .filter_map(|(new, old)| old.filter(|old| old.value != new.value));
-    if let Some(old) = changed
-        .chain(plan.deletes)
-        .find(|old| Some(old.revision) < written)
-    {
-        warning(&overtaken(&old.key));
-    }
-}
-
-/// Returns the warning for a key that has the value of another client.
-pub(super) fn overtaken(key: &[u8]) -> String {
-    format!(
-        "another client wrote key {} during the import, so the prefix differs from the source",
-        excerpt(key)
-    )
 }

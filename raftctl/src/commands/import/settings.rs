@@ -1,9 +1,8 @@
-//! Creates a namespace with the settings of an export. A namespace that exists keeps its own, with a warning.
+//! Creates a namespace with the settings of an export. A namespace that exists must have them already.
 //!
 //! The quotas are set after the last key. A namespace may exceed them, because they can be lowered at any time, and a
 //! collection takes more room while it is loaded.
 
-use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode,
     json::export::Settings,
@@ -11,11 +10,11 @@ use common::{
     types::{Change, SetNamespace},
 };
 
-use super::Invocation;
+use super::{Args, Invocation};
 use crate::{
     cluster,
     commands::ns::{change::is_over_limits, compare},
-    output::{Exit, Failure, Hint, shell::word, text::quote},
+    output::{Exit, Failure, Hint, shell::word},
 };
 
 /// A namespace that an import has created, and that lacks its quotas yet.
@@ -26,13 +25,16 @@ pub(super) struct Created {
 
 /// Creates the namespace, unless it exists.
 pub(super) async fn create(
-    name: &str,
+    args: &Args,
     settings: Settings,
     client: &Client,
     invocation: &Invocation,
 ) -> Result<Option<Created>, Failure> {
-    while !exists(name, &settings, client, invocation).await? {
-        match client.configure(&without_quotas(name, &settings)).await {
+    while !exists(args, &settings, client, invocation).await? {
+        match client
+            .configure(&without_quotas(&args.namespace, &settings))
+            .await
+        {
             Ok(space) => return Ok(Some(Created { settings, space })),
             // A write of another client has just created it.
             Err(error) if error.code() == ErrorCode::NamespaceExists => {}
@@ -44,12 +46,13 @@ pub(super) async fn create(
 
 /// Says what [`create`] would do, or fails as it would.
 pub(super) async fn preview(
-    name: &str,
+    args: &Args,
     settings: &Settings,
     client: &Client,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
-    if exists(name, settings, client, invocation).await? {
+    let name = &args.namespace;
+    if exists(args, settings, client, invocation).await? {
         return Ok(());
     }
     let creation = without_quotas(name, settings);
@@ -60,27 +63,44 @@ pub(super) async fn preview(
     Ok(())
 }
 
-/// Returns whether the namespace exists, and then warns of the settings that it does not have.
+/// Returns whether the namespace exists. Fails if it has other settings.
 async fn exists(
-    name: &str,
+    args: &Args,
     settings: &Settings,
     client: &Client,
     invocation: &Invocation,
 ) -> Result<bool, Failure> {
+    let name = args.namespace.as_str();
     let space = match client.describe_settings(name, Default::default()).await {
         Err(error) if error.code() == ErrorCode::NamespaceNotFound => return Ok(false),
         space => space.map_err(refused)?,
+    };
+
+    let refusal = |message: String| {
+        Failure::new(
+            Exit::PRECONDITION,
+            ErrorCode::NamespaceExists.as_str(),
+            message,
+        )
     };
     if space.is_etcd != settings.etcd {
         let message = match settings.etcd {
             true => format!("the export is of an etcd namespace, and {name:?} is not one"),
             false => format!("{name:?} is an etcd namespace, and the export is not of one"),
         };
-        let code = ErrorCode::NamespaceExists.as_str();
         let hint = "import it under a new name, or make the export without --settings";
-        return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
+        return Err(refusal(message).with_hint(hint));
     }
-    compare::warn(&space, &settings.creation(name), invocation);
+
+    let options = compare::differences(&space, &settings.creation(name)).options;
+    if !options.is_empty() && !args.skip_unfit {
+        let set = format!("{} ns set {}{options}", invocation.program(), word(name));
+        let message = format!("namespace {name:?} exists with other settings than the export");
+        return Err(refusal(message).with_hint(format!(
+            "--skip-unfit imports only the keys; to change the settings first: {set}"
+        )));
+    }
+
     // Only Redis clients can read this setting.
     if let Some(events) = settings.notify_keyspace_events {
         invocation.output.remark(format!(
@@ -151,17 +171,6 @@ impl Created {
             ));
         }
     }
-}
-
-/// Returns the warning for a namespace that has not returned whole, because some of its keys exist.
-pub(super) fn incomplete(name: &str, existing: &[Bytes]) -> String {
-    let keys = Vec::from_iter(existing.iter().map(quote)).join(", ");
-    // A name has at most 64 characters.
-    let copy = word(format!("{name:.55}-restored"));
-    format!(
-        "keys that exist keep their contents, such as {keys}; to get those of the export, import it again \
-         as namespace {copy}"
-    )
 }
 
 fn without_quotas(name: &str, settings: &Settings) -> Configure {

@@ -21,7 +21,7 @@ use tokio::{
     task::JoinError,
 };
 
-use super::{Args, lists::Lists};
+use super::Args;
 use crate::{
     formats::{
         Item,
@@ -241,12 +241,12 @@ impl Source {
             skipped: 0,
             is_flat: false,
             settings: None,
-            lists: Lists::default(),
             again,
             events,
             thread,
             is_empty: true,
             fails_if_empty: args.fail_if_empty,
+            allows_empty: args.allow_empty,
             hint_if_empty: match args.source {
                 None => file_as_namespace(&args.namespace, output.program()),
                 Some(_) => None,
@@ -262,7 +262,6 @@ pub(super) struct Reader {
     name: String,
     /// The number of keys that the reader has left out.
     pub(super) skipped: u64,
-    pub(super) lists: Lists,
     /// See [`Event::Flat`].
     pub(super) is_flat: bool,
     /// The settings of an export. They are known with the first batch.
@@ -273,6 +272,7 @@ pub(super) struct Reader {
     thread: BoxFuture<'static, Result<Result<(), Failure>, JoinError>>,
     is_empty: bool,
     fails_if_empty: bool,
+    allows_empty: bool,
     /// What the user probably meant, if the source turns out to have nothing.
     hint_if_empty: Option<String>,
 }
@@ -284,11 +284,6 @@ impl Reader {
             match event {
                 Event::Batch(batch) => {
                     self.is_empty = false;
-                    let is_document = matches!(self.again, Some(Again::Document(_)));
-                    batch
-                        .iter()
-                        .filter(|it| it.is_leaf || is_document)
-                        .for_each(|it| self.lists.add(it));
                     return Ok(Some(batch));
                 }
                 Event::Document(text) => self.again = Some(Again::Document(text)),
@@ -304,16 +299,19 @@ impl Reader {
 
         let has_nothing = self.settings.is_none() && self.skipped == 0;
         let hint = self.hint_if_empty.as_deref().filter(|_| has_nothing);
-        if self.is_empty && self.fails_if_empty && self.settings.is_none() {
+
+        // A command that fails before a pipe leaves no bytes. The bar counts those, or the keys of a folder or of Redis.
+        let is_suspect = has_nothing && self.bar.position() == 0 && !self.allows_empty;
+        if self.is_empty && (is_suspect || self.fails_if_empty && self.settings.is_none()) {
             let failure = Failure::new(Exit::ERROR, "invalid_input", "there is nothing to import");
-            let hint = hint.unwrap_or("the command that has produced it may have failed");
+            let hint = hint.unwrap_or(match self.fails_if_empty {
+                true => "the command that has produced it may have failed",
+                false => "check the source; --allow-empty accepts an empty one",
+            });
             return Err(failure.with_hint(hint));
         }
-        if self.is_empty {
-            let mut text = format!("{} has no keys to import", self.name);
-            if let Some(hint) = hint {
-                text = format!("{text}; {hint}");
-            }
+        if self.is_empty && !self.allows_empty {
+            let text = format!("{} has no keys to import", self.name);
             self.bar.suspend(|| warning(&text));
         }
         Ok(None)

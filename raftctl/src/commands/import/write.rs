@@ -2,11 +2,11 @@
 //!
 //! Each batch is written before the next one. So nothing after an error is stored.
 
-use bytes::Bytes;
 use common::Client;
 
 use super::{
     Args, Invocation,
+    lists::Lists,
     settings::{self, Created},
     source::Reader,
 };
@@ -14,7 +14,7 @@ use crate::{
     commands::undo::offer::Written,
     formats::{Item, read::excerpt},
     operations::transfer::{
-        Change, OnConflict, Outcome, Rules, Writer, check::Check, expiry::Expiries, note_silence,
+        Action, Change, Guard, OnConflict, Outcome, Rules, Writer, check::Check, note_silence,
         place::Unit,
     },
     output::{
@@ -24,25 +24,17 @@ use crate::{
     },
 };
 
-/// The most skipped keys that a warning names.
-const NAMED_KEYS: usize = 5;
-
 /// An import and its progress.
 pub(super) struct Import<'a> {
     client: &'a Client,
     args: &'a Args,
     unit: Unit,
+    lists: Lists<'a>,
     pub(super) writer: Writer<'a>,
     pub(super) skipped: u64,
     pub(super) unchanged: u64,
     /// The namespace, if it was created with the settings of an export.
     pub(super) configured: Option<Created>,
-    /// Whether the source has the settings of a namespace.
-    pub(super) has_settings: bool,
-    /// The first keys that were skipped because they exist.
-    pub(super) existing: Vec<Bytes>,
-    /// It is `None` if the import needs no note on the TTLs that it overwrites.
-    pub(super) expiries: Option<Expiries<'a>>,
 }
 
 impl<'a> Import<'a> {
@@ -51,13 +43,11 @@ impl<'a> Import<'a> {
             client,
             args,
             unit: reader.unit,
+            lists: Lists::new(client, args, reader.unit),
             writer: Writer::new(client, args.destination(reader)),
             skipped: 0,
             unchanged: 0,
             configured: None,
-            has_settings: false,
-            existing: Vec::new(),
-            expiries: None,
         }
     }
 
@@ -79,7 +69,14 @@ impl<'a> Import<'a> {
             );
             let mut check = patiently(started, reader, output).await?;
 
+            let mut lists = Lists::new(self.client, args, self.unit);
             while let Some(batch) = next {
+                let settled = patiently(lists.settle(batch), reader, output).await?;
+                for old in &settled.deletes {
+                    check.free(old.key.len() as u64 + old.size);
+                }
+
+                let batch = settled.items;
                 let stored = patiently(check.lookup(&batch), reader, output).await?;
                 patiently(check.batch(&batch, &stored), reader, output).await?;
                 next = reader.next(output).await?;
@@ -88,10 +85,6 @@ impl<'a> Import<'a> {
 
             reader.restart(args, output)?;
             next = reader.next(output).await?;
-        }
-
-        if args.rule() == OnConflict::Overwrite && !output.is_quiet() {
-            self.expiries = Some(Expiries::new(self.client, &args.namespace));
         }
 
         self.create_namespace(reader, invocation).await?;
@@ -111,28 +104,33 @@ impl<'a> Import<'a> {
         let Some(settings) = reader.settings.take() else {
             return Ok(());
         };
-        self.has_settings = true;
         self.writer.destination.is_etcd |= settings.etcd;
 
-        let created = settings::create(&self.args.namespace, settings, self.client, invocation);
+        let created = settings::create(self.args, settings, self.client, invocation);
         self.configured = patiently(created, reader, &invocation.output).await?;
         Ok(())
     }
 
     async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
-        if let Some(expiries) = &mut self.expiries {
-            expiries.look_out(&batch).await;
-        }
+        let line = batch.first().map_or(0, |item| item.line);
+        let settled = self.lists.settle(batch).await?;
+        self.skipped += settled.skipped;
 
-        let on_conflict = self.args.rule();
+        let on_conflict = self.args.on_conflict;
         let rules = Rules {
             skips_conflicts: on_conflict == OnConflict::Skip,
-            skips_too_large: self.args.skip_too_large,
+            skips_too_large: self.args.skip_unfit,
             splits_binary: self.unit == Unit::Key,
         };
-        let changes = batch
-            .into_iter()
-            .map(|item| Change::write(item, on_conflict));
+
+        // The deletes come first, so that a list is no mixture even if the batch takes several transactions.
+        let deletes = settled.deletes.into_iter().map(|old| Change {
+            item: Item::new(line, old.key, ""),
+            action: Action::Delete,
+            guard: Guard::Any,
+        });
+        let items = settled.items.into_iter();
+        let changes = deletes.chain(items.map(|item| Change::write(item, on_conflict)));
         let report = self.writer.write(changes.collect(), rules).await;
 
         for (Change { item, .. }, outcome) in &report.outcomes {
@@ -140,7 +138,7 @@ impl<'a> Import<'a> {
                 Outcome::Conflict { .. } if !rules.skips_conflicts => {
                     return Err(self.unit.exists(item));
                 }
-                Outcome::Conflict { .. } => self.skip_existing(item),
+                Outcome::Conflict { .. } => self.skipped += 1,
                 Outcome::TooLarge(error) => {
                     self.skipped += 1;
                     let reason = Failure::from(error.clone()).cause();
@@ -151,13 +149,6 @@ impl<'a> Import<'a> {
         }
 
         report.result(self.unit)
-    }
-
-    fn skip_existing(&mut self, item: &Item) {
-        self.skipped += 1;
-        if self.existing.len() < NAMED_KEYS {
-            self.existing.push(item.key.clone());
-        }
     }
 
     pub(super) fn has_created_namespace(&self) -> bool {

@@ -7,6 +7,8 @@ use crate::{formats::Item, output::Failure};
 pub(super) struct Assignments<'a, 'b> {
     pub(super) sink: &'a mut Sink<'b>,
     last: Seen,
+    /// The [stems](Item::list) of the lists.
+    lists: Seen,
     knows_last: bool,
 }
 
@@ -19,6 +21,7 @@ impl<'a, 'b> Assignments<'a, 'b> {
         let mut assignments = Self {
             sink,
             last: Seen::default(),
+            lists: Seen::default(),
             knows_last: false,
         };
         parse(&mut assignments)?;
@@ -28,6 +31,9 @@ impl<'a, 'b> Assignments<'a, 'b> {
 
     pub(super) fn set(&mut self, line: u64, name: &str, value: String) -> Result<(), Failure> {
         if !self.knows_last {
+            if let Some(at @ 1..) = name.find("[0]") {
+                self.lists.replace(&name[..=at], line);
+            }
             if let Some(earlier) = self.last.replace(name, line) {
                 let key = excerpt(name);
                 let text =
@@ -35,6 +41,11 @@ impl<'a, 'b> Assignments<'a, 'b> {
                 self.sink.warn_of("repeat", text);
             }
         } else if self.last.line(name).is_none_or(|last| last == line) {
+            // Spring numbers the elements of a list in brackets. It also writes the names of a map that way.
+            let mut stems = name.match_indices('[').map(|(at, _)| &name[..=at]);
+            if let Some(stem) = stems.find(|stem| self.lists.line(*stem).is_some()) {
+                self.sink.enter_list(stem.as_bytes());
+            }
             self.sink.item(Item::new(line, name.to_owned(), value))?;
         }
         Ok(())

@@ -50,7 +50,10 @@ impl<'a> Container<'a> {
         if sink.target.records_names {
             check_overlap(&key, key.len() - name.len(), line, sink);
         }
-        let Some(kind) = kind else { return Ok(key) };
+        let Some(kind) = kind else {
+            sink.enter_list(&key.as_bytes()[..key.len() - name.len()]);
+            return Ok(key);
+        };
         (self.line, self.members) = (line, self.members + 1);
         self.highest = self
             .highest

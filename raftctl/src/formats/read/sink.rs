@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use common::{
     json::export::Settings,
-    types::{Lifetime, Revision},
+    types::{Lifetime, Revision, ValueType},
 };
 
 use super::{
@@ -61,6 +61,8 @@ pub(crate) enum Event {
 pub(crate) struct Sink<'a> {
     batches: Batches,
     repeats: Option<Repeats>,
+    /// The [stem](Item::list) of the latest list, with the prefix of the target.
+    list: Option<Bytes>,
     pub(crate) target: Target,
     /// Some readers parse a text twice, but each remark counts once.
     remarks: Seen,
@@ -87,6 +89,7 @@ impl<'a> Sink<'a> {
         let mut sink = Self {
             batches: Batches::new(limit),
             repeats: None,
+            list: None,
             target: Target::default(),
             remarks: Seen::default(),
             warnings: Tally::default(),
@@ -114,6 +117,18 @@ impl<'a> Sink<'a> {
     /// Looks for keys that come twice, or stops that.
     pub(super) fn find_repeats(&mut self, rule: Option<Rule>) {
         self.repeats = rule.map(Repeats::new);
+    }
+
+    /// Notes that the next keys belong to a list if they start with this [stem](Item::list). An outer list comes first.
+    pub(super) fn enter_list(&mut self, stem: &[u8]) {
+        let stem = [&self.target.prefix, stem].concat();
+        if self
+            .list
+            .as_ref()
+            .is_none_or(|outer| !stem.starts_with(outer))
+        {
+            self.list = Some(stem.into());
+        }
     }
 
     /// Notes that the source is an export of a prefix, with whole keys.
@@ -175,6 +190,11 @@ impl<'a> Sink<'a> {
             }
             return Ok(());
         }
+        let is_empty_list =
+            item.is_leaf && item.value_type == Some(ValueType::Json) && item.value == "[]";
+        if is_empty_list {
+            self.enter_list(&[&item.key, &b"/"[..]].concat());
+        }
         if item.is_leaf && self.target.wants_strings {
             item.value_type = None;
         }
@@ -182,6 +202,10 @@ impl<'a> Sink<'a> {
             *self.repeats_prefix.get_or_insert(true) &= item.key.starts_with(prefix);
             item.key = [prefix, &item.key].concat().into();
         }
+        item.list = self
+            .list
+            .clone()
+            .filter(|stem| is_empty_list || item.key.starts_with(stem));
         if let Some(repeats) = &mut self.repeats
             && let Some(warning) = repeats.check(&mut item)?
         {

@@ -49,6 +49,9 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
         counted = node.span.start;
         let is_literal = !matches!(node.value, DeValue::String(_))
             && (shape::is_literal(value) || shape::is_empty_container(value.as_bytes()));
+        if let Some(array) = outermost_array(node, &nodes) {
+            sink.enter_list((key(array, &nodes, line)? + "/").as_bytes());
+        }
         sink.item(Item::leaf(
             line,
             key(node, &nodes, line)?,
@@ -124,6 +127,13 @@ fn typed<'a>(node: &Node<'a>, text: &'a str) -> Option<&'a str> {
         DeValue::String(string) => Some(string),
         _ => text.get(node.span.clone()),
     }
+}
+
+/// Returns the outermost array that has a node.
+fn outermost_array<'n, 'a>(node: &Node, nodes: &'n [Node<'a>]) -> Option<&'n Node<'a>> {
+    let parent = &nodes[node.parent?];
+    let is_element = matches!(node.name, Name::Index(_));
+    outermost_array(parent, nodes).or(is_element.then_some(parent))
 }
 
 fn key(node: &Node, nodes: &[Node], line: u64) -> Result<String, Failure> {

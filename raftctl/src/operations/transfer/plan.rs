@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
-use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, ValueType};
+use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, Revision, ValueType};
 
 use super::change::{Action, Change, Guard};
 use crate::{
@@ -60,15 +60,10 @@ impl<'a> Plan<'a> {
         for (old, &old_type) in state.entries.iter().zip(&state.types) {
             // Delete a key that the source lacks, unless there is a reason to keep it.
             let Some(mut new) = take(&mut wanted, old, old_type, state) else {
-                match old {
-                    _ if old.lease.is_some() => plan
-                        .spared
-                        .push((old, "it has a lease, so a running program owns it")),
-                    _ if !is_plain(old) => plan
-                        .spared
-                        .push((old, "no file of settings holds a collection or a sketch")),
-                    _ if is_names_key(&old.key) && !knows_names => {}
-                    _ => plan.deletes.push(old),
+                match reason_to_spare(old) {
+                    Some(reason) => plan.spared.push((old, reason)),
+                    None if is_names_key(&old.key) && !knows_names => {}
+                    None => plan.deletes.push(old),
                 }
                 continue;
             };
@@ -127,6 +122,17 @@ impl<'a> Plan<'a> {
         deletes.chain(puts)
     }
 
+    /// Whether a prefix differs from the source for another reason than a write after this revision.
+    pub(crate) fn differs_at(&self, revision: Option<Revision>) -> bool {
+        self.changes().any(|change| match (change.old, change.new) {
+            // A plan renews a TTL each time, so only the values count.
+            (Some(old), Some(new)) if old.value == new.value => false,
+            (Some(old), _) => Some(old.revision) < revision,
+            // A key with a TTL may have expired since.
+            (None, new) => new.is_some_and(|new| !matches!(new.lifetime, Lifetime::Ttl(_))),
+        })
+    }
+
     /// Returns the keys that both the prefix and the source have.
     fn shared(&self) -> impl Iterator<Item = &'a Entry> {
         self.unchanged
@@ -157,6 +163,14 @@ impl<'a> Plan<'a> {
             .sum::<usize>()
             <= MAX_DELETE_BYTES
     }
+}
+
+/// Returns why a key is not deleted when a source lacks it.
+pub(crate) fn reason_to_spare(old: &Entry) -> Option<&'static str> {
+    if old.lease.is_some() {
+        return Some("it has a lease, so a running program owns it");
+    }
+    (!is_plain(old)).then_some("it is a collection or a sketch")
 }
 
 /// Reads a flat map of strings as an export without `--nested`, if the prefix has its names as paths. Such an export

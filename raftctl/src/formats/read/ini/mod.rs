@@ -81,6 +81,9 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
                 value
             }
             Dialect::Php => {
+                if let Some(list) = key.strip_suffix("[]") {
+                    sink.enter_list(format!("{list}/").as_bytes());
+                }
                 key = lists.key(key, line)?;
                 php::value(value).map_err(|message| invalid(line, message))?
             }
