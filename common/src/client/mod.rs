@@ -53,7 +53,7 @@ use crate::{
     error::{Error, format_duration},
     protocol::EmbeddedMember,
     token::TokenId,
-    transport::Credentials,
+    transport::{Credentials, Endpoint},
     types::{Member, MemberStatus, Tag},
 };
 use route::Router;
@@ -74,7 +74,8 @@ pub use watch::{Changes, Start, Watch, WatchItem, WatchOptions};
 /// How a [`Client`] finds the cluster and how long it waits.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// Addresses (`host:port`) of members; one that responds is enough.
+    /// Addresses (`host:port`) or URLs of members; one that responds is enough. `https://` needs `credentials`, and
+    /// `http://` excludes them.
     pub endpoints: Vec<String>,
     /// For a closed cluster: how the client identifies itself.
     pub credentials: Option<Credentials>,
@@ -108,6 +109,19 @@ impl ClientConfig {
             relay: false,
             exactly_once: true,
         }
+    }
+
+    /// Returns the endpoints, with an address in place of each URL.
+    fn addresses(&self) -> Result<Vec<String>, Error> {
+        let address = |text: &String| {
+            if !text.contains("://") {
+                return Ok(text.clone());
+            }
+            let endpoint: Endpoint = text.parse().map_err(|message| Error::Invalid { message })?;
+            endpoint.check(self.credentials.is_some())?;
+            Ok(endpoint.address)
+        };
+        self.endpoints.iter().map(address).collect()
     }
 }
 
@@ -148,7 +162,7 @@ impl Client {
     /// # Errors
     /// [`Error::Unreachable`] if no endpoint responds, [`Error::Overloaded`] if all have too many
     /// connections, [`Error::Unauthenticated`] if they reject this client, [`Error::Incompatible`] if they run a
-    /// release before 0.6.
+    /// release before 0.6. See [`Endpoint::check`] for the errors of a URL.
     pub async fn connect(config: ClientConfig) -> Result<Self, Error> {
         let client = Self::new(config);
         let timeout = client.timeout;

@@ -136,6 +136,8 @@ pub(super) fn successor(error: &Error) -> Option<&str> {
 /// Finds the connection for each request. All clones of a client share it.
 pub(super) struct Router {
     pub(super) config: ClientConfig,
+    /// Why the configured endpoints must not be used. `config` then has none.
+    refusal: Option<Error>,
     /// The member in this process.
     pub(super) local: Option<Arc<dyn EmbeddedMember>>,
     state: Mutex<State>,
@@ -145,9 +147,14 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
+    pub(super) fn new(mut config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
+        let addresses = config.addresses();
+        let refusal = addresses.as_ref().err().cloned();
+        config.endpoints = addresses.unwrap_or_default();
+
         Self {
             config,
+            refusal,
             local,
             state: Mutex::default(),
             search: tokio::sync::Mutex::default(),
@@ -229,6 +236,10 @@ impl Router {
         avoid: &'a [String],
     ) -> BoxFuture<'a, Result<Link, Error>> {
         Box::pin(async move {
+            if let Some(refusal) = &self.refusal {
+                return Err(refusal.clone());
+            }
+
             let waiting_since = Instant::now();
             let mut last_failure = self.search.lock().await;
 

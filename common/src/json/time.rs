@@ -19,17 +19,21 @@ const UNITS: [(u128, &str); 5] = [
 /// The last millisecond of the year 9999: RFC 3339 has no later date.
 const LAST_DATE: u64 = 253_402_300_799_999;
 
-/// Parses a duration such as `500ms`, `5s` or `1h 30m`.
+/// Parses a duration such as `500ms`, `5s` or `1h 30m`. A number without a unit counts seconds.
 ///
 /// # Errors
 /// A message for the user.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    humantime::parse_duration(text)
+    let is_number = text.chars().all(|digit| matches!(digit, '0'..='9' | '.'));
+    let unit = if is_number { "s" } else { "" };
+    humantime::parse_duration(&format!("{text}{unit}"))
         .map_err(|_| "not a duration, such as 500ms, 5s or 1h 30m".to_owned())
 }
 
 /// Parses a past time: a duration before now, such as `10m`, or a date in UTC, such as `2026-11-24`,
 /// `2026-11-24 17:32` or `2026-11-24T17:32:08Z`. The date may end in an offset, such as `+01:00`.
+///
+/// The duration needs a unit, because a number could also be a revision.
 ///
 /// # Errors
 /// A message for the user.
@@ -39,7 +43,7 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
             .checked_sub(duration)
             .unwrap_or(UNIX_EPOCH)
     };
-    let time = parse_duration(text)
+    let time = humantime::parse_duration(text)
         .ok()
         .map(ago)
         .or_else(|| parse_date(text));
@@ -52,7 +56,7 @@ pub fn parse_moment(text: &str) -> Result<Moment, String> {
 /// # Errors
 /// A message for the user.
 pub fn parse_past(text: &str) -> Result<Moment, String> {
-    parse_duration(text).map_or_else(|_| parse_moment(text), |ago| Ok(Moment::Ago(ago)))
+    humantime::parse_duration(text).map_or_else(|_| parse_moment(text), |ago| Ok(Moment::Ago(ago)))
 }
 
 fn parse_date(text: &str) -> Option<SystemTime> {
@@ -167,7 +171,16 @@ mod tests {
         assert_eq!(parse_ttl("3650d"), Ok(MAX_TTL));
         assert_eq!(parse_ttl("0s"), Err("must be at least 1ms".to_owned()));
         assert_eq!(parse_ttl("3651d"), Err("must be at most 3650d".to_owned()));
-        assert!(parse_ttl("30").unwrap_err().contains("500ms"));
+    }
+
+    #[test]
+    fn a_number_counts_seconds_but_names_no_moment() {
+        assert_eq!(parse_duration("60"), Ok(Duration::from_secs(60)));
+        assert_eq!(parse_duration("0.5"), Ok(Duration::from_millis(500)));
+        for wrong in ["", ".", "-1", "1h 30"] {
+            assert!(parse_duration(wrong).is_err(), "{wrong}");
+        }
+        assert!(parse_past("60").is_err());
     }
 
     #[test]

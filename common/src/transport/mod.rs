@@ -23,6 +23,7 @@
 
 mod address;
 mod codec;
+mod endpoint;
 #[doc(hidden)]
 pub mod names;
 mod rotation;
@@ -48,6 +49,7 @@ pub use address::HostPort;
 pub use codec::Appender;
 pub(crate) use codec::context_until;
 pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postcard};
+pub use endpoint::{Endpoint, parse_address};
 pub(crate) use rotation::Reload;
 pub(crate) use socket::secure;
 pub use socket::{

@@ -22,6 +22,23 @@ async fn endpoints_of_two_clusters_are_rejected_before_the_first_request() {
 }
 
 #[tokio::test]
+async fn a_url_that_asks_for_tls_gets_no_plain_text() {
+    let member = Played::start(1, Greeting::Leads, Behaviour::Done).await;
+    let client = |scheme: &str| {
+        let url = format!("{scheme}://{}", member.leader.address);
+        Client::new(ClientConfig::new([url]))
+    };
+
+    let refused = client("https").write(put("k")).await;
+    assert!(
+        matches!(refused, Err(Error::Unauthenticated { .. })),
+        "{refused:?}"
+    );
+    assert_eq!(member.requests(), 0);
+    client("http").write(put("k")).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_endpoint_that_is_silent_does_not_delay_the_first_request() {
     let leader = Played::start(1, Greeting::Leads, Behaviour::Done).await;
     let silent = Played::start(2, Greeting::Silence, Behaviour::Silence).await;

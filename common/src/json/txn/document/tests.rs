@@ -107,7 +107,7 @@ fn an_error_has_a_place_and_a_path() {
             "compare[0].version.eq: invalid type: integer `-1`, expected a 64-bit integer",
         ),
         (
-            r#"{"then": [{"put": {"key": "k", "value": "v", "ttl": "30"}}]}"#,
+            r#"{"then": [{"put": {"key": "k", "value": "v", "ttl": "no"}}]}"#,
             Some((1, 57)),
             "then[0].put.ttl: not a duration, such as 500ms, 5s or 1h 30m",
         ),
