@@ -58,8 +58,10 @@ pub enum Error {
         /// The oldest revision whose changes it has.
         oldest: Revision,
     },
-    /// The view was closed, was idle for too long, or its member no longer leads.
-    #[error("the view of the listing has expired: it was idle for too long, or the leader changed")]
+    /// The view was closed, was idle for too long, has made room for newer ones, or its member no longer leads.
+    #[error(
+        "the revision of the listing is no longer available: it was idle for too long, or the leader changed"
+    )]
     ViewNotFound,
     /// The backup was closed, was idle for too long, or its member was restarted.
     #[error("the backup has expired: it was idle for too long, or the member was restarted")]

@@ -1,13 +1,13 @@
 //! Reads and writes through every member.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use common::{
     Client, ClientConfig, Error, Rejection,
-    types::{Consistency, Delete, DeletePrefix, Get, List, Put},
+    types::{Change, Consistency, Delete, DeletePrefix, Get, List, Operation, Put},
 };
-use futures::future::join_all;
+use futures::{TryStreamExt, future::join_all};
 
 use crate::harness::{
     cluster::{Cluster, Direct, FAST_ELECTIONS, contents, wait_for},
@@ -302,6 +302,82 @@ async fn lists_have_bounds_pages_and_both_directions() {
 }
 
 simulated!(lists_have_bounds_pages_and_both_directions);
+
+async fn all_pages_show_one_revision_or_fail() {
+    let cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    let space = client.namespace("default");
+    space
+        .set_history(Change::Clear, Change::Keep)
+        .await
+        .expect("no history");
+    for key in ["a", "b", "c", "d"] {
+        space.put(key, "old").await.expect("put");
+    }
+
+    // Each entry is followed by a new key in the pages that are still to come.
+    for consistency in [Consistency::Linearizable, Consistency::STALE] {
+        let before = space.list("").await.expect("list").entries;
+        let entries = space.list("").limit(2).consistency(consistency).entries();
+        let (mut entries, mut listed) = (pin!(entries), Vec::new());
+        while let Some(entry) = entries.try_next().await.expect("page") {
+            listed.push(entry);
+            space
+                .put(format!("z{}", listed.len()), "new")
+                .await
+                .expect("put");
+        }
+        assert_eq!(listed, before);
+    }
+
+    // The last page closes the view. Without a history, only an unchanged state can then stand in for it.
+    let next = space.list("").limit(1).await.expect("page").next;
+    let rest = space.list("").page(next.expect("token"));
+    let in_view = rest.clone().await.expect("page");
+    assert_eq!(rest.clone().await.expect("page").entries, in_view.entries);
+    space.delete("d").await.expect("delete");
+    assert_eq!(rest.await, Err(Error::ViewNotFound));
+}
+
+simulated!(all_pages_show_one_revision_or_fail);
+
+async fn many_large_values_come_from_one_state() {
+    let cluster = Cluster::single(&[]).await;
+    let client = cluster.client().await;
+    let space = client.namespace("default");
+
+    // No reply has room for both values.
+    let write_both = async |round: u8| {
+        let put =
+            |key: &'static str| Operation::Put(Put::new("default", key, vec![round; 520 << 10]));
+        client
+            .txn()
+            .then(put("a"))
+            .then(put("b"))
+            .await
+            .expect("txn");
+    };
+    write_both(0).await;
+
+    let writing = async {
+        for round in 1..=20 {
+            write_both(round).await;
+        }
+    };
+    let reading = async {
+        loop {
+            let entries = space.get_many(["a", "b"]).await.expect("entries");
+            let rounds = Vec::from_iter(entries.iter().flatten().map(|entry| entry.value[0]));
+            assert_eq!(rounds[0], rounds[1]);
+            if rounds[0] == 20 {
+                return;
+            }
+        }
+    };
+    tokio::join!(writing, reading);
+}
+
+simulated!(many_large_values_come_from_one_state);
 
 async fn deletes_return_counts_and_reset_versions() {
     let cluster = Cluster::start(&[]).await;

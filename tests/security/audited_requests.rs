@@ -207,3 +207,38 @@ async fn a_command_within_its_grants_is_not_audited_as_forbidden() {
         "{all:?}"
     );
 }
+
+#[tokio::test]
+async fn a_refusal_hides_neither_another_user_nor_a_write() {
+    let directory = tempfile::tempdir().expect("directory");
+    let file = directory.path().join("audit.log");
+    let cluster = start(1, &["--audit-log", file.to_str().expect("path")]).await;
+    wait_for_level(&cluster).await;
+
+    for user in ["ada", "bob"] {
+        let token = local(&cluster, 0, &["user", "add", user, "write:shop"]).text();
+        for line in ["get bank balance", "put bank balance 0"] {
+            let mut command = Raftctl::new(cluster.address(0)).command();
+            let run = command
+                .env("RAFTCTL_TOKEN", token.trim())
+                .args(line.split(' '));
+            assert_eq!(run.output().expect("raftctl runs").status.code(), Some(8));
+        }
+    }
+
+    wait_for(
+        "each user has a line for each kind of refusal",
+        async || {
+            let all = lines(&file, &["user", "subject"])?;
+            let has = |start: &str| all.iter().any(|line| line.starts_with(start));
+            let expected = [
+                "ada, read:bank",
+                "ada, write:bank",
+                "bob, read:bank",
+                "bob, write:bank",
+            ];
+            expected.into_iter().all(has).then_some(())
+        },
+    )
+    .await;
+}

@@ -22,18 +22,23 @@ use crate::{
 const ABANDONED: Duration = Duration::from_secs(3600);
 
 impl Client {
-    /// Reads a page of a collection. With a `moment`, the collection must not have changed since then.
+    /// Reads a page of a collection. All its pages show one state. With a `moment`, the collection must not have
+    /// changed since then.
     ///
     /// # Errors
-    /// [`Rejection::InvalidPage`] if another collection has replaced that of the
-    /// previous page. [`Error::ValueNotKept`] if it has changed since the moment. See [`Error`], too.
+    /// [`Error::ViewNotFound`] or [`Rejection::InvalidPage`] if the cluster no longer has the state of the first page.
+    /// [`Error::ValueNotKept`] if the collection has changed since the moment. See [`Error`], too.
     pub async fn elements(
         &self,
         read: ReadElements,
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
-        Ok(*self.ask_at(read, moment, consistency).await?)
+        let page = match read.view {
+            Some(_) => self.ask_at(read, moment, consistency).await?,
+            None => self.read_page(read, moment, consistency).await?,
+        };
+        Ok(*page)
     }
 
     /// Reads a page of the consumer groups of a stream. Only `raftnoded` and `raftctl` may use it.
@@ -70,7 +75,8 @@ impl Client {
         let mut read = ReadElements::new(&get.namespace, get.key.clone());
         read.limit = 1;
         // Boxed to keep the request's future small.
-        match Box::pin(self.elements(read, moment, consistency)).await {
+        let page = Box::pin(self.ask_at(read, moment, consistency)).await;
+        match page.map(|page| *page) {
             Ok(ElementPage {
                 entry: Some(entry), ..
             }) if entry.collection().is_some() => Ok(GetReply {

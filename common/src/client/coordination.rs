@@ -285,7 +285,7 @@ impl Namespace {
             let both = first.into_iter().chain(contender);
             std::future::ready(Ok(both.min_by_key(|entry| entry.create_revision)))
         };
-        let entries = self.list(prefix.clone()).entries();
+        let entries = self.list(prefix.clone()).unpinned().entries();
         match entries.try_fold(None, earlier).await {
             Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(None),
             holder => holder,
@@ -294,7 +294,8 @@ impl Namespace {
 
     /// Returns the contenders that have a key, without their values.
     async fn queue(&self, prefix: Bytes) -> Result<Vec<Entry>, Error> {
-        let entries = self.list(prefix.clone()).keys_only().entries();
+        // A later contender cannot pass an earlier one, so the pages need not show one state.
+        let entries = self.list(prefix.clone()).keys_only().unpinned().entries();
         let contenders =
             entries.try_filter(|entry| std::future::ready(is_contender(entry, &prefix)));
         match contenders.try_collect().await {

@@ -29,6 +29,7 @@ mod local;
 mod members;
 mod namespace;
 mod observer;
+mod pages;
 mod read;
 mod request;
 mod retry;

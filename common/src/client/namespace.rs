@@ -16,11 +16,12 @@ use crate::{
     BloomFilter, HyperLogLog, Rejection,
     error::Error,
     types::{
-        AddItems, Condition, Consistency, Count, CreateNamespace, Delete, DeleteNamespace,
-        DeletePrefix, DescribeLease, DescribeNamespace, Edit, Entry, Get, GetMany, GetRevision,
-        GrantLease, Increment, KeepAliveLease, LeaseId, Lifetime, List, ListLeases, ListNamespaces,
-        MAX_GET_KEYS, NamespaceInfo, Put, Revision, RevokeLease, SetNamespace, Touch, TouchWhen,
-        Txn, ValueChange, WatchTarget,
+        AddItems, CloseView, Condition, Consistency, Count, CreateNamespace, Delete,
+        DeleteNamespace, DeletePrefix, DescribeLease, DescribeNamespace, Edit, Entry, Get,
+        GetInView, GetMany, GetManyReply, GetRevision, GrantLease, Increment, KeepAliveLease,
+        LeaseId, Lifetime, List, ListLeases, ListNamespaces, MAX_GET_KEYS, NamespaceInfo, OpenView,
+        Put, Revision, RevokeLease, SetNamespace, Touch, TouchWhen, Txn, ValueChange, ViewId,
+        WatchTarget,
     },
 };
 
@@ -43,7 +44,7 @@ impl Namespace {
         ReadRequest::new(&self.client, get, |reply| reply.entry)
     }
 
-    /// Reads several keys, in order. One state has all entries if they fit in 1 MiB.
+    /// Reads several keys, in order, from one state.
     ///
     /// # Errors
     /// [`Error`]
@@ -234,13 +235,8 @@ impl Namespace {
             .collect();
         let (mut all, mut left) = (HyperLogLog::new(), &keys[..]);
         while !left.is_empty() {
-            for entry in self
-                .client
-                .get_first(&mut left)
-                .await?
-                .into_iter()
-                .flatten()
-            {
+            let reply = self.client.get_first(&mut left, None).await?;
+            for entry in reply.entries.into_iter().flatten() {
                 let one = HyperLogLog::parse(&entry.value);
                 all.merge(&one.ok_or_else(|| Rejection::NotAHyperLogLog {
                     namespace: self.name.clone(),
@@ -254,14 +250,14 @@ impl Namespace {
     }
 
     /// Lists the keys with a prefix in order. Await it for one page, or call
-    /// [`entries`](ReadRequest::entries) for a stream over all pages.
+    /// [`entries`](ReadRequest::entries) for a stream over all pages. All pages show the revision of the first one.
     pub fn list(&self, prefix: impl Into<Bytes>) -> ReadRequest<List> {
         let list = List {
             namespace: self.name.clone(),
             prefix: prefix.into(),
             ..List::default()
         };
-        ReadRequest::new(&self.client, list, |reply| reply)
+        ReadRequest::new(&self.client, list, |reply| reply).pinned()
     }
 
     /// Counts the keys with a prefix. With an empty prefix, the cost is constant.
@@ -387,21 +383,58 @@ impl Client {
                 distinct.len() - 1
             }));
         }
-        let (mut entries, mut left) = (Vec::with_capacity(distinct.len()), &distinct[..]);
-        while !left.is_empty() {
-            entries.extend(self.get_first(&mut left).await?);
-        }
+
+        // Most reads fit in one reply, or meet no write. So only the others pay for a view.
+        let entries = match self.get_all(&distinct, None).await? {
+            Some(entries) => entries,
+            None => {
+                let view = self.read(OpenView, Consistency::Linearizable).await?.view;
+                let pinned = self.get_all(&distinct, Some(view)).await;
+
+                // If this fails, the view closes when it is idle.
+                let _ = self
+                    .read(CloseView { view }, Consistency::Linearizable)
+                    .await;
+                pinned?.ok_or(Error::ViewNotFound)?
+            }
+        };
+
         let entry = |place: usize| entries.get(place).cloned().flatten();
         Ok(places.into_iter().map(entry).collect())
     }
 
+    /// Returns the entries of all keys, or `None` if the replies show different states.
+    async fn get_all(
+        &self,
+        mut keys: &[Get],
+        view: Option<ViewId>,
+    ) -> Result<Option<Vec<Option<Entry>>>, Error> {
+        let (mut entries, mut first_revision) = (Vec::with_capacity(keys.len()), None);
+        while !keys.is_empty() {
+            let reply = self.get_first(&mut keys, view).await?;
+            if *first_revision.get_or_insert(reply.revision) != reply.revision {
+                return Ok(None);
+            }
+            entries.extend(reply.entries);
+        }
+        Ok(Some(entries))
+    }
+
     /// Reads as many keys as fit in one reply, and removes them from `keys`.
-    async fn get_first(&self, keys: &mut &[Get]) -> Result<Vec<Option<Entry>>, Error> {
+    async fn get_first(
+        &self,
+        keys: &mut &[Get],
+        view: Option<ViewId>,
+    ) -> Result<GetManyReply, Error> {
         let first = keys[..keys.len().min(MAX_GET_KEYS)].to_vec();
-        let many = GetMany { keys: first };
-        let reply = self.read(many, Consistency::Linearizable).await?;
+        let (many, consistency) = (GetMany { keys: first }, Consistency::Linearizable);
+        let reply = match view {
+            None => self.read(many, consistency).await?,
+            Some(view) => self.read(GetInView { many, view }, consistency).await?,
+        };
+
         *keys = &keys[reply.entries.len().clamp(1, keys.len())..];
-        Ok(reply.entries)
+        Ok(reply)
     }
 
     /// Returns the current revision: at least that of every acknowledged write.

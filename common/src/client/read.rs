@@ -12,7 +12,7 @@ use crate::{
     error::Error,
     protocol::{
         DataClient, HistoryQuery, HistoryReply, Payload, Query, QueryReply, ReadIndex, Since,
-        TypedList, Witness,
+        Witness,
     },
     transport::context_until,
     types::{self, Consistency, Moment, ReadQuery},
@@ -36,14 +36,6 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn run(&self, query: &Query, consistency: Consistency) -> Result<QueryReply, Error> {
-        let consistency = match query {
-            // Only the leader keeps the view of a list, so a stale read must not go to another member.
-            Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
-                Consistency::Linearizable
-            }
-            _ => consistency,
-        };
-
         self.send_read(query.since(), consistency, |data, context| {
             let query = query.clone();
             async move {

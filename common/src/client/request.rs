@@ -205,7 +205,23 @@ pub struct ReadRequest<Q: ReadQuery, T = <Q as Payload<Query>>::Reply> {
     query: Q,
     consistency: Consistency,
     moment: Option<Moment>,
+    send: Sender<Q>,
     select: fn(Q::Reply) -> T,
+}
+
+/// Sends a query, for a past state if there is a moment.
+type Sender<Q> = fn(Client, Q, Option<Moment>, Consistency) -> Replying<Q>;
+
+type Replying<Q> = BoxFuture<'static, Result<<Q as Payload<Query>>::Reply, Error>>;
+
+/// Sends a query as it is.
+fn send_once<Q: ReadQuery>(
+    client: Client,
+    query: Q,
+    moment: Option<Moment>,
+    consistency: Consistency,
+) -> Replying<Q> {
+    Box::pin(async move { client.ask_at(query, moment, consistency).await })
 }
 
 impl<Q: ReadQuery, T: 'static> IntoFuture for ReadRequest<Q, T> {
@@ -225,6 +241,7 @@ impl<Q: ReadQuery, T> ReadRequest<Q, T> {
             query,
             consistency: Consistency::Linearizable,
             moment: None,
+            send: send_once,
             select,
         }
     }
@@ -245,14 +262,7 @@ impl<Q: ReadQuery, T> ReadRequest<Q, T> {
     /// # Errors
     /// See [`Error`].
     pub async fn reply(self) -> Result<Q::Reply, Error> {
-        match self.moment {
-            None => self.client.read(self.query, self.consistency).await,
-            Some(moment) => {
-                self.client
-                    .read_at(self.query, moment, self.consistency)
-                    .await
-            }
-        }
+        (self.send)(self.client, self.query, self.moment, self.consistency).await
     }
 }
 
@@ -272,6 +282,22 @@ impl<Q: Historical, T> ReadRequest<Q, T> {
 }
 
 impl<T> ReadRequest<List, T> {
+    /// Reads all pages from the state of the first one.
+    pub(super) fn pinned(mut self) -> Self {
+        self.send = |client, list, moment, consistency| {
+            Box::pin(async move { client.read_page(list, moment, consistency).await })
+        };
+        self
+    }
+
+    /// Reads each page from the state at that time. This needs no view, so a new leader can continue. Only `raftnoded`
+    /// and `raftctl` may use it.
+    #[doc(hidden)]
+    pub fn unpinned(mut self) -> Self {
+        self.send = send_once;
+        self
+    }
+
     fn with(mut self, change: impl FnOnce(&mut List)) -> Self {
         change(&mut self.query);
         self
@@ -307,20 +333,20 @@ impl<T> ReadRequest<List, T> {
         self.with(|list| list.keys_only = true)
     }
 
-    /// Returns the entries of all pages. Each page shows the state at the time when it is read, unless
-    /// [`at`](Self::at) names one state for all.
+    /// Returns the entries of all pages, which show one revision.
+    ///
+    /// The stream ends with [`Error::ViewNotFound`] if the cluster no longer has that revision. List again then.
     pub fn entries(self) -> impl Stream<Item = Result<Entry, Error>> + Send {
         let first = ReadRequest {
             client: self.client,
             query: self.query,
             consistency: self.consistency,
             moment: self.moment,
+            send: self.send,
             select: |reply| reply,
         };
-        all_pages(first, |mut request| async {
+        all_pages(first, |request| async {
             let reply = request.clone().reply().await?;
-            // More changes may still get a recent date.
-            request.moment = request.moment.and(Some(reply.revision.into()));
             Ok((reply.entries, reply.next.map(|next| request.page(next))))
         })
     }

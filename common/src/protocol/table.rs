@@ -286,7 +286,7 @@ requests! {
         /// Returns the current revision.
         GetRevision(GetRevision)             -> Revision(Revision),                    OnlyReads;
         /// Pins the current state, so that all pages of a listing show one revision. The leader keeps
-        /// the view while it leads, until it is unused for [`VIEW_IDLE`].
+        /// the view while it leads, until it is unused for [`VIEW_IDLE`]. Any member keeps that of a stale read.
         OpenView(OpenView)                   -> View(OpenViewReply),                   OnlyReads;
         /// Closes a view.
         CloseView(CloseView)                 -> Closed(()),                            OnlyReads;
@@ -316,6 +316,8 @@ requests! {
         UserDatabases(ListUserDatabases)     -> UserDatabases(UserDatabases),          OnlyReads, Since::RELEASE_7;
         /// Returns the settings of the cluster.
         ClusterSettings(GetClusterSettings)  -> ClusterSettings(ClusterSettings),      OnlyReads, Since::RELEASE_7;
+        /// Reads several keys from a view.
+        GetInView(GetInView)                 -> Found(GetManyReply),                   OnlyReads, Since::RELEASE_7;
     }
 }
 

@@ -91,6 +91,15 @@ pub struct GetMany {
     pub keys: Vec<Get>,
 }
 
+/// See [`Query::GetInView`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GetInView {
+    /// The keys.
+    pub many: GetMany,
+    /// The view.
+    pub view: ViewId,
+}
+
 /// The reply to a [`GetMany`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GetManyReply {
@@ -122,7 +131,7 @@ pub struct List {
     pub reverse: bool,
     /// Omit the values.
     pub keys_only: bool,
-    /// Read from this view. The consistency is ignored.
+    /// Read from this view, with the consistency that has opened it.
     pub view: Option<ViewId>,
 }
 
@@ -213,7 +222,7 @@ pub struct OpenView;
 /// The id of a view.
 pub type ViewId = u64;
 
-/// How long the leader keeps an unused view.
+/// How long a member keeps an unused view.
 pub const VIEW_IDLE: Duration = Duration::from_secs(60);
 
 /// The reply to [`OpenView`].

@@ -18,6 +18,7 @@ pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
         });
         if clients.len() >= MAX_LISTED_CLIENTS {
             warning(&format!("{member} lists only its oldest connections"));
+            exit = Exit::ERROR;
         }
         let millis = |millis| Value::Millis(Duration::from_millis(millis));
         records.extend(clients.into_iter().map(|client| {

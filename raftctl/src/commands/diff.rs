@@ -1,7 +1,5 @@
 //! `raftctl diff`: compares two states of a namespace.
 
-use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path};
-
 use bytes::Bytes;
 use common::{
     Client,
@@ -9,7 +7,7 @@ use common::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{Consistency, DiffEntry, Difference, ListNamespaces, Moment},
+    types::{Consistency, DiffEntry, Difference, Moment},
 };
 
 use super::{
@@ -22,9 +20,8 @@ use crate::{
     mistakes::creation,
     operations::types::past::{Reader, Types},
     output::{
-        Failure, Format, Output, Record, Table, Tone, Value, command, diff, hint,
-        shell::subcommand,
-        text::{counted, escape, quote},
+        Failure, Format, Record, Table, Tone, Value, diff,
+        text::{counted, escape},
     },
 };
 
@@ -37,7 +34,8 @@ WHEN is a duration before now, a date in UTC, or a revision. The history must re
 duration reaches back further than the namespace, the namespace counts as empty then. That needs a \
 grant on the whole namespace.
 
-To compare two namespaces, compare their exports:
+To compare a namespace with a file, use `raftctl import NS FILE --replace --dry-run`. To compare two \
+namespaces, compare their exports:
   left=$(raftctl export dev --format yaml) &&
     right=$(raftctl export prod --format yaml) &&
     diff <(echo \"$left\") <(echo \"$right\")
@@ -138,11 +136,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         printed += page.differences.len() as u64;
         next = page.next;
         if next.is_none() {
-            // An empty result may come from a mistake: the key may be meant as a folder, a second namespace or a file.
+            // An empty result may come from a mistake: the key may be meant as a folder.
             if printed == 0 {
                 scope.note_folder(&client, output).await;
-                note_second_namespace(args, &client, output).await;
-                note_file(args, output);
             }
             types.remark_if_late(output);
             if is_table {
@@ -152,53 +148,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Ok(());
         }
     }
-}
-
-/// Says how to compare two namespaces, if the key is the name of another one.
-async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
-    let Some(key) = &args.selection.key else {
-        return;
-    };
-    if output.is_quiet() || *key == args.namespace {
-        return;
-    }
-
-    let namespaces = client.read(ListNamespaces, Consistency::STALE).await;
-    let namespaces = namespaces.unwrap_or_default();
-    if !namespaces.iter().any(|namespace| *key == namespace.name) {
-        return;
-    }
-
-    // The two commands are parts of one line for a shell, so they cannot be commands of a hint. The line stops if an
-    // export fails, because `diff` would call two failed exports equal. It uses variables, so it overwrites no file.
-    let export = |namespace: &[u8]| {
-        let export = subcommand("export", &[namespace], "--format yaml");
-        format!("$({} {export})", output.program())
-    };
-    let (left, right) = (export(args.namespace.as_bytes()), export(key));
-    let compare =
-        format!(r#"left={left} && right={right} && diff <(echo "$left") <(echo "$right")"#);
-    output.remark(format!(
-        "{} is taken as a key; to compare the two namespaces: {compare}",
-        quote(key)
-    ));
-}
-
-/// Says how to compare the namespace with a file, if the key is the name of one.
-fn note_file(args: &Args, output: &Output) {
-    let Some(key) = &args.selection.key else {
-        return;
-    };
-    if !Path::new(OsStr::from_bytes(key)).is_file() {
-        return;
-    }
-
-    let arguments = [args.namespace.as_bytes(), &key[..]];
-    output.remark(hint![
-        format!("{} is taken as a key; ", quote(key)),
-        command(subcommand("import", &arguments, "--replace --dry-run")),
-        " compares the namespace with that file"
-    ]);
 }
 
 fn tone(difference: &Difference) -> Tone {

@@ -16,19 +16,19 @@ use crate::{
     },
 };
 
-/// The number of elements that are printed by default.
-const PAGE: u64 = 100;
+/// The default limit on a terminal.
+const TERMINAL_LIMIT: u64 = 100;
 
 /// The options that choose the elements of a collection.
 #[derive(clap::Args, Debug)]
 pub(super) struct PageArgs {
-    /// Print at most this many elements of a collection [default: 100]
+    /// Print at most this many elements of a collection [default: 100 in a table on a terminal, else all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     /// Continue with the next elements of a collection
     #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
     page: Option<Bytes>,
-    /// Print all elements of a collection
+    /// Print all elements of a collection, even on a terminal
     #[arg(long, conflicts_with = "limit")]
     all: bool,
 }
@@ -49,8 +49,9 @@ pub(super) async fn print(
 ) -> Result<(), Failure> {
     let mut read = ReadElements::new(namespace, key.clone());
     read.page.clone_from(&args.page);
-    // `left` is the number of elements that may still be printed, or `None` with `--all`.
-    let mut left = (!args.all).then(|| args.limit.unwrap_or(PAGE));
+    // `left` is the number of elements that may still be printed, if there is a limit.
+    let default_limit = output.screenful(TERMINAL_LIMIT).filter(|_| !args.all);
+    let mut left = args.limit.or(default_limit);
     let mut table = Table::default();
 
     loop {
@@ -66,7 +67,10 @@ pub(super) async fn print(
             return Err(failure.with_hint("omit --limit, --page and --all"));
         };
 
-        let records = page.elements.iter().map(|it| record(it, output.format()));
+        let records = page
+            .elements
+            .iter()
+            .map(|element| record(element, output.format()));
         output.list(&mut table, &records.collect::<Vec<_>>())?;
         output.flush()?;
         if collection.length == 0 && output.format() == Format::Table {

@@ -5,7 +5,7 @@
 //! | the key | the output |
 //! | --- | --- |
 //! | has a value | the exact bytes, or the whole entry with `--meta` or `-o json` |
-//! | is a collection | a page of its elements, which takes another request |
+//! | is a collection | its elements, which take further requests |
 //! | does not exist | the text of `--default`, or else an error |
 
 use std::{
@@ -47,8 +47,9 @@ read adds APPLIED, the log index that the member had applied, and AGE_MS, the ti
 heard from a leader. With --default, a missing key has the revision 0, which `put --if-revision` \
 accepts.
 
-For a list, set, sorted set or stream, it prints 100 elements, and the token for --page on stderr. \
---meta prints the key instead. A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
+For a list, set, sorted set or stream, it prints all elements of one state. If a limit leaves more, \
+the token for --page is printed on stderr. --meta prints the key instead. \
+A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
 Plain output of an element: VALUE, with SCORE in a sorted set; FIELD, VALUE in a hash; ID and each \
 FIELD, VALUE in a stream.";
 

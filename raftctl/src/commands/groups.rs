@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
-    protocol::{GroupRow, Rows},
+    protocol::{GroupRow, ReadGroups, Rows},
     types::{CollectionKind, Element, ReadElements},
 };
 
@@ -46,13 +46,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let (consistency, client) = (args.read.consistency()?, invocation.connect().await?);
 
-    let mut read = ReadElements::new(namespace, key.clone());
+    let read = ReadElements::new(namespace, key.clone());
+    let mut query = ReadGroups { read, rows };
     let mut table = Table::default();
     let mut is_empty = true;
     loop {
-        let page = client
-            .groups((read.clone(), rows.clone()), None, consistency)
-            .await?;
+        let page = *client.read_page(query.clone(), None, consistency).await?;
         let Some(entry) = page.entry else {
             return Err(folder::not_found(namespace, key, &client).await);
         };
@@ -68,7 +67,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         if let Some(group) = args
             .group
             .as_ref()
-            .filter(|_| page.elements.is_empty() && read.page.is_none())
+            .filter(|_| page.elements.is_empty() && query.read.page.is_none())
         {
             let message = format!("stream {} has no group {}", quote(key), quote(group));
             let failure = Failure::new(Exit::NOT_FOUND, "group_not_found", message);
@@ -88,8 +87,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output.list(&mut table, &records)?;
         output.flush()?;
 
-        read.page = page.next;
-        if read.page.is_none() {
+        query.read.page = page.next;
+        if query.read.page.is_none() {
             break;
         }
     }

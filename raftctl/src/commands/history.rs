@@ -8,7 +8,7 @@ use common::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{EventKind, Get, Moment, PastChange, Revision, Sender},
+    types::{EventKind, Get, HistoryPage, Moment, PastChange, Revision, Sender},
 };
 use serde::Serialize;
 
@@ -36,7 +36,8 @@ const DETAILS: &str = "\
 Lists changes, newest first. A revision is one command, transaction or script of one client. \
 KIND is put, delete, expire, or change for a collection or a \
 sketch. A move or a rename is a delete and a write, and a table shows the other name of each. Only a \
-secured cluster knows users. Times are in UTC.
+secured cluster knows users. Times are in UTC. The command fails if the history has lost changes that \
+--since asks for.
 
 If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
 the name purge, write `raftctl history -- purge`.
@@ -180,8 +181,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     }
 
     let is_table = output.format() == Format::Table;
-    let is_terminal = is_table && output.style().height.is_some();
-    let limit = args.limit.or(is_terminal.then_some(TERMINAL_LIMIT));
+    let limit = args.limit.or(output.screenful(TERMINAL_LIMIT));
 
     // Read and print one page at a time, newest changes first.
     let mut table = Table::default();
@@ -238,19 +238,16 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
         }
 
-        // Continue with the next page. At the end, print the token for more changes, or say why the list may be shorter
-        // than expected.
+        // Continue with the next page. At the end, print the token for more changes, or say why the list is empty.
         let (since, oldest) = (since(page.since_ms), page.oldest);
         let is_empty = printed == 0 && is_table;
-        match page.next {
+        let is_at_end = page.next.is_none();
+        match page.next.take() {
             Some(next) if limit.is_none_or(|limit| printed < limit) => {
                 request = request.page(next);
                 continue;
             }
             Some(next) => output.next_page(&base64(&next)),
-            None if after.is_some_and(|after| after < oldest) => output.remark(format!(
-                "the history has only the changes since {since} (revision {oldest})"
-            )),
             None if is_empty && after.is_some() => output.note("no such changes since then"),
             None if is_empty => output.note(format!(
                 "no such changes since {since} (revision {oldest}), where the history begins"
@@ -259,8 +256,40 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         }
 
         types.remark_if_late(output);
+        return match args.since.filter(|_| is_at_end && after < Some(oldest)) {
+            Some(wanted) => require_all_since(wanted, namespace, &page, &client).await,
+            None => Ok(()),
+        };
+    }
+}
+
+/// Fails for a moment before the history, because changes since then are missing. A younger namespace has all.
+async fn require_all_since(
+    wanted: Moment,
+    namespace: &str,
+    last: &HistoryPage,
+    client: &Client,
+) -> Result<(), Failure> {
+    let error = Error::RevisionUnavailable {
+        namespace: namespace.to_owned(),
+        wanted,
+        is_future: false,
+        oldest: last.oldest,
+        since_ms: last.since_ms,
+        newest: last.revision,
+    };
+    if creation::has_whole_history(&error, client).await {
         return Ok(());
     }
+
+    let message = format!(
+        "the history has only the changes since {} (revision {})",
+        since(last.since_ms),
+        last.oldest
+    );
+    Err(Failure::Api(error)
+        .with_message(message)
+        .with_hint("omit --since to list those"))
 }
 
 /// Returns the revision of `--since`. The cluster converts a time, so the clock of this machine has no effect.

@@ -14,7 +14,7 @@ use crate::{
     args::{ReadArgs, parse_lease, parse_lease_ttl},
     mistakes::grant,
     output::{
-        Failure, Format, Output, Record, Table, Tone, Value,
+        Exit, Failure, Format, Output, Record, Table, Tone, Value,
         text::{counted, exact, grouped},
     },
 };
@@ -178,7 +178,10 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
             if shown < reply.lease.keys {
                 let (shown, all) = (grouped(shown), grouped(reply.lease.keys));
-                output.shortfall(format!("only the first {shown} of {all} keys are shown"));
+                let message = format!("only the first {shown} of {all} keys are shown");
+                return Err(Failure::new(Exit::ERROR, "too_large", message).with_hint(
+                    "`raftctl lease ls` describes each lease, and `raftctl ls NS` shows the lease of each key",
+                ));
             }
             Ok(())
         }

@@ -1,7 +1,7 @@
 //! `raftctl ls`.
 
 use bytes::Bytes;
-use common::types::{Entry, List, Moment, Revision};
+use common::types::{Entry, List};
 
 use super::{
     Invocation,
@@ -10,7 +10,6 @@ use super::{
 use crate::{
     args::{PastArgs, ReadArgs, bytes, parse_page},
     mistakes::typo,
-    operations::state::read,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone, Value,
         text::{base64, quote},
@@ -21,10 +20,10 @@ use crate::{
 const TERMINAL_LIMIT: u64 = 100;
 
 const DETAILS: &str = "\
-Lists keys in order. Keys written while a long list is printed may be missing, unless \
---revision or --at names one state for the whole list. On a terminal, long lines are cut.
+Lists keys in order, as they were at one revision. On a terminal, long lines are cut.
 
-If --limit leaves more keys, the token for --page is printed on stderr.
+If --limit leaves more keys, the token for --page is printed on stderr. It continues at the same \
+revision, and fails if the cluster no longer has that.
 
 The table has a header, even in a pipe, so a script needs -o plain or -0. Plain output escapes tabs, \
 newlines and backslashes. -0 prints the exact keys in any format, and fails at a key with a zero byte.
@@ -57,8 +56,8 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "limit")]
     all: bool,
     /// Continue a list that ended at --limit
-    #[arg(long, value_name = "TOKEN", value_parser = parse_token)]
-    page: Option<(Option<Revision>, Bytes)>,
+    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
+    page: Option<Bytes>,
     /// Print only the keys; with -o plain, there is no header
     #[arg(long)]
     keys_only: bool,
@@ -85,15 +84,6 @@ impl Args {
     }
 }
 
-/// Parses `POSITION`, or `REVISION.POSITION` in a list of a past state.
-fn parse_token(text: &str) -> Result<(Option<Revision>, Bytes), String> {
-    let past = text.split_once('.');
-    match past.and_then(|(revision, position)| Some((revision.parse().ok()?, position))) {
-        Some((revision, position)) => Ok((Some(revision), parse_page(position)?)),
-        None => Ok((None, parse_page(text)?)),
-    }
-}
-
 /// Prints keys with a zero byte after each.
 ///
 /// # Errors
@@ -114,22 +104,8 @@ fn print_exact_keys(entries: &[Entry], output: &Output) -> Result<(), Failure> {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
-
-    // Choose the state to list. `first` is the revision of the first page, if --page continues the list of a past
-    // state.
-    let (first, page) = args.page.clone().unzip();
-    let mut moment = match (first.flatten(), args.past.moment()) {
-        (Some(first), Some(Moment::Revision(other))) if first != other => {
-            let message = format!("the page belongs to a list at revision {first}");
-            return Err(Failure::usage(message, "omit --revision"));
-        }
-        // The state of the first page replaces a time, because `--at 10m` moves.
-        (first, requested) => first.map(Moment::Revision).or(requested),
-    };
-
     let client = invocation.connect().await?;
-    let is_terminal = output.format() == Format::Table && output.style().height.is_some();
-    let default_limit = (is_terminal && !args.all).then_some(TERMINAL_LIMIT);
+    let default_limit = output.screenful(TERMINAL_LIMIT).filter(|_| !args.all);
     let limit = args.limit.or(default_limit);
 
     let mut list = List {
@@ -137,7 +113,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         prefix: args.prefix().cloned().unwrap_or_default(),
         start: args.start.clone(),
         end: args.end.clone(),
-        page,
+        page: args.page.clone(),
         reverse: args.reverse,
         keys_only: args.keys_only || args.null,
         ..List::default()
@@ -149,11 +125,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         // A limit of 0 leaves the size of the page to the server.
         let left = limit.map_or(0, |limit| limit - printed);
         list.limit = u32::try_from(left).unwrap_or(u32::MAX);
-        let reply = read(&client, list.clone(), moment, consistency).await?;
-
-        // Read the next pages of a past state at this revision. A date could name another state by then, because more
-        // changes may still get a recent date.
-        moment = moment.and(Some(Moment::Revision(reply.revision)));
+        let reply = client
+            .read_page(list.clone(), args.past.moment(), consistency)
+            .await?;
 
         let records = reply.entries.iter().map(|listed| match list.keys_only {
             true => Record::new()
@@ -184,10 +158,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                         "a terminal shows {TERMINAL_LIMIT} keys; give a prefix for fewer, or --all for all"
                     ));
                 }
-                output.next_page(&match moment {
-                    Some(_) => format!("{}.{}", reply.revision, base64(&next)),
-                    None => base64(&next),
-                });
+                output.next_page(&base64(&next));
             }
 
             if printed == 0 && !args.null && output.format() == Format::Table {

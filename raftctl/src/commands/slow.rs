@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::Invocation;
-use crate::output::{Failure, Record, Tone, Value};
+use crate::output::{Exit, Failure, Record, Tone, Value, warning};
 
 pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
@@ -15,10 +15,14 @@ pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
         ..ActivityRequest::default()
     };
     let mut all: Vec<(String, SlowRequest)> = Vec::new();
+    let mut exit = Exit::OK;
     for (name, reply) in invocation.activity(request).await? {
         match reply {
             Ok((_, activity)) => all.extend(activity.slow.into_iter().map(|it| (name.clone(), it))),
-            Err(error) => output.shortfall(format!("{name} did not respond: {error}")),
+            Err(error) => {
+                warning(&format!("{name} did not respond: {error}"));
+                exit = Exit::ERROR;
+            }
         }
     }
     all.sort_by_key(|(_, request)| request.at_ms);
@@ -33,5 +37,6 @@ pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
             .title("size")
             .field("took_us", Value::Micros(request.took))
     });
-    output.table(records)
+    output.table(records)?;
+    exit.result()
 }

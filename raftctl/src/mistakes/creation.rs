@@ -84,6 +84,12 @@ pub(crate) async fn explain(error: &Error, client: &Client) -> Option<Failure> {
     Some(failure.with_hint(hint))
 }
 
+/// Returns whether the history that an error describes begins with the creation of its namespace.
+pub(crate) async fn has_whole_history(error: &Error, client: &Client) -> bool {
+    let creation = Creation::after(error, client).await;
+    creation.is_some_and(|creation| creation.empty.is_some())
+}
+
 /// Returns the empty namespace instead of a duration that reaches back further, with a note.
 ///
 /// A date or revision from before the namespace is more likely a mistake, so it stays an error.

@@ -112,7 +112,12 @@ async fn first(namespace: &str, prefix: &Bytes, takes: Takes, client: &Client) -
         return None;
     }
     let space = client.namespace(namespace);
-    let list = space.list(prefix.clone()).keys_only().limit(1).stale();
+    let list = space
+        .list(prefix.clone())
+        .keys_only()
+        .limit(1)
+        .unpinned()
+        .stale();
     let entries = list.await.ok()?.entries;
     match entries.into_iter().next() {
         None if takes == Takes::PastPrefix => {

@@ -427,7 +427,7 @@ async fn read_collection(
                         .groups((read, Rows::All), moment, Default::default())
                         .await
                 }
-                false => client.elements(read, moment, Default::default()).await,
+                false => Ok(*state::read(client, read, moment, Default::default()).await?),
             }
         };
         let page = state.read(request).await?;

@@ -163,6 +163,11 @@ impl Output {
         }
     }
 
+    /// Returns the default limit of a list. Only a table on a terminal has one, because a script needs all rows.
+    pub(crate) fn screenful(&self, rows: u64) -> Option<u64> {
+        (self.format == Format::Table && self.is_terminal).then_some(rows)
+    }
+
     /// Whether confirmations, notes and progress are hidden.
     pub(crate) fn is_quiet(&self) -> bool {
         self.quiet

@@ -262,6 +262,7 @@ fn queries(lease: LeaseId) -> Vec<Row<Query>> {
         (GetRevision.into(), FLOOD, OK),
         (OpenView.into(), SOME, OK),
         (CloseView { view: 1 }.into(), FLOOD, OK),
+        (common::types::GetInView { many: GetMany::default(), view: 1 }.into(), FLOOD, Some(ErrorCode::ViewNotFound)),
         (ListSchedules.into(), FLOOD, OK),
         (Query::ListWhole(WholeList(List { namespace: name(), ..List::default() })), SOME, OK),
         (Query::KeptLogs(ListKeptLogs), SOME, OK),

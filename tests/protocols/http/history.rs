@@ -32,7 +32,7 @@ fn columns(objects: &Value, names: &[&str]) -> Value {
 }
 
 #[tokio::test]
-async fn all_pages_of_a_past_list_show_one_revision() {
+async fn all_pages_of_a_list_show_one_revision() {
     let cluster = Cluster::start(&[]).await;
     let http = Http::new(&cluster);
     let get = |query: &str| http.get(&format!("/v1/kv/default{query}"));
@@ -56,6 +56,7 @@ async fn all_pages_of_a_past_list_show_one_revision() {
     for (start, options) in [
         (&first, "at=10ms".to_owned()),
         (&first, String::new()),
+        (&current, String::new()),
         (&current, format!("revision={}", text(&current["revision"]))),
     ] {
         let mut page = start.clone();

@@ -221,7 +221,7 @@ fn row(item: &Item, exists: bool, job: &Job) -> Record {
 /// Returns the first key with a prefix.
 async fn first(namespace: &str, prefix: &Bytes, job: &Job<'_>) -> Result<Option<Bytes>, Error> {
     let list = job.client.namespace(namespace).list(prefix.clone());
-    let page = list.keys_only().limit(1).await?;
+    let page = list.keys_only().limit(1).unpinned().await?;
     Ok(page.entries.into_iter().next().map(|entry| entry.key))
 }
 

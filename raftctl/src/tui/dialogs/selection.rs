@@ -168,7 +168,12 @@ impl Selection {
     pub(super) async fn entries(&self) -> Result<Vec<Entry>, Error> {
         let space = &self.client.namespace(&self.namespace);
         let reads = stream::iter(self.keys()).map(|key| async move {
-            let mut page = space.list(key.clone()).keys_only().limit(1).await?;
+            let mut page = space
+                .list(key.clone())
+                .keys_only()
+                .limit(1)
+                .unpinned()
+                .await?;
             page.entries.retain(|entry| entry.key == key);
             Ok(page.entries)
         });

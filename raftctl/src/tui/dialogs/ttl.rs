@@ -119,7 +119,7 @@ async fn touch_all(
     lifetime: Lifetime,
 ) -> Result<Option<u64>, Error> {
     let space = selection.client.namespace(&selection.namespace);
-    let list = |prefix: &Bytes| space.list(prefix.clone()).keys_only().entries();
+    let list = |prefix: &Bytes| space.list(prefix.clone()).keys_only().unpinned().entries();
     let folders = stream::iter(selection.folders()).flat_map(list);
     let entries = stream::iter(selection.entries().await?)
         .map(Ok)

@@ -77,7 +77,8 @@ pub const MAX_NOTED_KEYS: usize = 1000;
 pub const MAX_GRANTS: usize = 1000;
 
 /// The maximum number of open listings of one revision. Each keeps old data that was overwritten or deleted.
-pub const MAX_VIEWS: usize = 64;
+/// A further one displaces an idle one, because a client need not ask for its next page.
+pub const MAX_VIEWS: usize = 256;
 
 /// Returns the maximum size of a request for this `--max-value-bytes`. It is well above the largest value, so that a
 /// value that is a little too large gets an error and does not break the connection.

@@ -90,7 +90,7 @@ pub(super) async fn diff(
         request = request.with_values();
     }
     if let Some(page) = &options.page {
-        request = request.page(page.position.clone());
+        request = request.page(page.0.clone());
     }
     let found = read.fetch(JSON_GROWTH, || request.clone().into_future());
     let with_values = options.values;
@@ -98,7 +98,7 @@ pub(super) async fn diff(
         let difference = |it| json::Difference::new(&namespace, it, with_values);
         let page = DiffPage {
             differences: reply.differences.iter().map(difference).collect(),
-            next: reply.next.map(|next| PageToken::encode(None, &next)),
+            next: reply.next.as_deref().map(PageToken::encode),
             from: reply.from.into(),
             to: reply.to.into(),
         };

@@ -26,7 +26,7 @@ pub(super) struct ListOptions {
     #[serde(default)]
     #[param(value_type = Option<u64>)]
     limit: u64,
-    /// Continue a list: `next` of the previous page.
+    /// Continue a list: `next` of the previous page. All pages show one state.
     #[param(value_type = Option<String>)]
     page: Option<PageToken>,
     /// Read the state after this revision. The collection must not have changed since.
@@ -69,12 +69,12 @@ pub(super) async fn list(place: KeyPath, read: Read<ListOptions>) -> Result<Resp
     let moment = read.moment(options.revision, options.at)?;
     let mut query = ReadElements::new(&place.namespace, place.key.clone());
     query.limit = u32::try_from(options.limit).unwrap_or(u32::MAX);
-    query.page = options.page.as_ref().map(|page| page.position.clone());
+    query.page = options.page.as_ref().map(|page| page.0.clone());
     let found = read.fetch(JSON_GROWTH, || {
         read.client
-            .elements(query.clone(), moment, read.consistency)
+            .peek_page(query.clone(), moment, read.consistency)
     });
-    let encode = move |page: ElementPage| {
+    let encode = move |page: Box<ElementPage>| {
         let Some(entry) = &page.entry else {
             return Err(Problem::key_not_found(&place.namespace, &place.key));
         };
@@ -86,7 +86,7 @@ pub(super) async fn list(place: KeyPath, read: Read<ListOptions>) -> Result<Resp
         let elements = Elements {
             collection: collection.into(),
             elements: page.elements.iter().map(Into::into).collect(),
-            next: page.next.as_ref().map(|next| PageToken::encode(None, next)),
+            next: page.next.as_deref().map(PageToken::encode),
             last_id: page.last_id.map(|id| id.to_string()),
             revision: entry.revision.into(),
         };

@@ -126,6 +126,7 @@ impl From<Error> for Problem {
             Error::Locked { .. } | Error::InProgress { .. } => {
                 "; GET /v1/progress/NAMESPACE follows it"
             }
+            Error::ViewNotFound => "; list again without page",
             Error::PreviewOutdated { .. } => "; dry_run gives a new preview",
             Error::RevisionUnavailable {
                 is_future: false, ..
@@ -154,7 +155,6 @@ fn status_of(code: ErrorCode) -> StatusCode {
         ErrorCode::Invalid => StatusCode::BAD_REQUEST,
         ErrorCode::NamespaceNotFound
         | ErrorCode::LeaseNotFound
-        | ErrorCode::ViewNotFound
         | ErrorCode::BackupNotFound
         | ErrorCode::ScheduleNotFound
         | ErrorCode::ChangeNotFound
@@ -174,7 +174,7 @@ fn status_of(code: ErrorCode) -> StatusCode {
         | ErrorCode::ChangeInProgress => StatusCode::CONFLICT,
         ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
         ErrorCode::Forbidden => StatusCode::FORBIDDEN,
-        ErrorCode::Compacted => StatusCode::GONE,
+        ErrorCode::Compacted | ErrorCode::ViewNotFound => StatusCode::GONE,
         ErrorCode::ConditionFailed => StatusCode::PRECONDITION_FAILED,
         ErrorCode::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
         ErrorCode::NotAnInteger | ErrorCode::IntegerOverflow | ErrorCode::InvalidTag => {

@@ -99,7 +99,7 @@ pub(super) async fn list(
         request = request.with_values();
     }
     if let Some(page) = &options.page {
-        request = request.page(page.position.clone());
+        request = request.page(page.0.clone());
     }
 
     let found = read.fetch(JSON_GROWTH, || request.clone().into_future());
@@ -109,7 +109,7 @@ pub(super) async fn list(
         let change = |change| json::PastChange::new(&namespace, change, with_values);
         let page = HistoryPage {
             changes: reply.changes.iter().map(change).collect(),
-            next: reply.next.map(|next| PageToken::encode(None, &next)),
+            next: reply.next.as_deref().map(PageToken::encode),
             oldest: reply.oldest.into(),
             since: json::time::date(reply.since_ms),
             revision: reply.revision.into(),

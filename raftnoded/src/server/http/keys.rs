@@ -282,7 +282,7 @@ pub(super) struct ListOptions {
     #[serde(default)]
     #[param(value_type = Option<u64>)]
     limit: u64,
-    /// Continue a list: `next` of the previous page. A list of a past state stays at its revision.
+    /// Continue a list: `next` of the previous page. All pages show the revision of the first one.
     #[param(value_type = Option<String>)]
     page: Option<PageToken>,
     /// List in descending order.
@@ -350,7 +350,7 @@ pub(super) async fn list(
 ) -> Result<Response, Problem> {
     let options = &read.options;
     let page = options.page.as_ref();
-    let mut moment = read.moment(options.revision, options.at)?;
+    let moment = read.moment(options.revision, options.at)?;
 
     if options.count {
         if options.start.is_some() || options.end.is_some() || page.is_some() {
@@ -361,17 +361,13 @@ pub(super) async fn list(
         return count(namespace, moment, &read).await;
     }
 
-    // A list of a past state continues at the revision in its page token.
-    if let Some(page) = page {
-        moment = page.moment(moment)?;
-    }
     let list = List {
         namespace: namespace.clone(),
         prefix: options.prefix.clone(),
         start: options.start.clone(),
         end: options.end.clone(),
         limit: u32::try_from(options.limit).unwrap_or(u32::MAX),
-        page: page.map(|page| page.position.clone()),
+        page: page.map(|page| page.0.clone()),
         reverse: options.reverse,
         keys_only: options.keys_only,
         view: None,
@@ -387,18 +383,20 @@ pub(super) async fn list(
             object
         };
 
-        // The next token has the revision only if this is a list of a past state.
-        let past = moment.and(Some(reply.revision));
         let page = Page {
             entries: reply.entries.iter().map(object).collect(),
-            next: reply.next.map(|next| PageToken::encode(past, &next)),
+            next: reply.next.as_deref().map(PageToken::encode),
             revision: reply.revision.into(),
         };
         let response = Json(PageOrCount::Page(page)).into_response();
         Ok(with_age(response, reply.staleness))
     };
 
-    read.encode(read.run_at(list, moment, JSON_GROWTH).await?, encode)
+    let find = || {
+        read.client
+            .peek_page(list.clone(), moment, read.consistency)
+    };
+    read.encode(read.fetch(JSON_GROWTH, find).await?, encode)
         .await
 }
 

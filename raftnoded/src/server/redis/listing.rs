@@ -60,7 +60,7 @@ pub(super) async fn scan(
 
 /// Runs KEYS, on one state.
 pub(super) async fn keys(context: &mut Context<'_>, pattern: Pattern) -> Outcome<Reply> {
-    // The leader has few views, so open one only if writes come between the pages.
+    // A view costs two more requests, so open one only if writes come between the pages.
     if let Some(keys) = list_all(context, pattern.clone(), None).await? {
         return Ok(keys.into_reply());
     }

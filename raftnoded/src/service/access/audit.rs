@@ -10,6 +10,7 @@ use std::{
     collections::HashMap,
     fs::OpenOptions,
     io::{self, Write},
+    mem::{self, Discriminant},
     net::IpAddr,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
@@ -46,7 +47,7 @@ use crate::{
 /// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.
 const LOGIN_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The maximum number of clients whose last login is remembered.
+/// The maximum number of clients whose last line is remembered.
 const MAX_CLIENTS: usize = 100_000;
 
 type Client = (TokenId, Option<IpAddr>, Protocol);
@@ -60,27 +61,38 @@ pub(crate) struct AuditLog {
     member: String,
     file: Option<PathBuf>,
     /// Failed logins and requests without rights. A broken client repeats them, so most are only counted.
-    logins: Mutex<Repeated>,
-    requests: Mutex<Repeated>,
+    refusals: Mutex<Refusals>,
     /// The time of each client's last login line.
     clients: Mutex<HashMap<Client, Instant>>,
     /// The revision of the last write whose new namespaces got a line.
     last_creation: AtomicU64,
 }
 
-#[derive(Default)]
-struct Repeated {
-    limit: LogLimit,
-    omitted: u64,
+/// Refusals that one line may stand for.
+#[derive(PartialEq, Eq, Hash)]
+enum Refused {
+    /// The logins from an address.
+    Login(Option<IpAddr>),
+    /// The requests of a user that lack one kind of grant, such as `write`.
+    Request(String, Discriminant<Grant>),
 }
 
-impl Repeated {
-    /// Counts an event. Returns the number of earlier ones that were not logged, if this one is logged.
-    fn count(&mut self) -> Option<u64> {
-        if self.limit.is_due() {
-            return Some(std::mem::take(&mut self.omitted));
+/// When each kind of refusal gets its next line, and how many have had none since the last.
+#[derive(Default)]
+struct Refusals(HashMap<Refused, (LogLimit, u64)>);
+
+impl Refusals {
+    /// Counts a refusal. Returns the number of earlier ones that were not logged, if this one is logged.
+    fn count(&mut self, refused: Refused) -> Option<u64> {
+        if self.0.len() >= MAX_CLIENTS {
+            self.0.clear();
         }
-        self.omitted += 1;
+
+        let (limit, omitted) = self.0.entry(refused).or_default();
+        if limit.is_due() {
+            return Some(mem::take(omitted));
+        }
+        *omitted += 1;
         None
     }
 }
@@ -152,15 +164,15 @@ impl AuditLog {
             is_on: node.keys.is_some(),
             member: node.name.clone(),
             file: node.config.audit_log.clone(),
-            logins: Mutex::default(),
-            requests: Mutex::default(),
+            refusals: Mutex::default(),
             clients: Mutex::default(),
             last_creation: AtomicU64::default(),
         }
     }
 
     pub(crate) fn failed_login(&self, caller: Caller, reason: &str) {
-        if let Some(omitted) = self.logins.lock().count() {
+        let refused = Refused::Login(caller.address.map(|address| address.ip()));
+        if let Some(omitted) = self.refusals.lock().count(refused) {
             self.write(Line {
                 omitted: Some(omitted),
                 ..Line::login(caller, reason)
@@ -169,7 +181,8 @@ impl AuditLog {
     }
 
     pub(crate) fn request(&self, user: &str, token: TokenId, missing: &Grant) {
-        if let Some(omitted) = self.requests.lock().count() {
+        let refused = Refused::Request(user.to_owned(), mem::discriminant(missing));
+        if let Some(omitted) = self.refusals.lock().count(refused) {
             self.write(Line {
                 user: Some(user.to_owned()),
                 token: Some(token.to_string()),

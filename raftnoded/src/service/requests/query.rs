@@ -14,8 +14,8 @@ use common::{
     Client, Error,
     protocol::{Cache, CacheInfo, CacheInfos, Command, Query, QueryReply, etcd::Tenants},
     types::{
-        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, KeptLog, OpenViewReply,
-        Rejection, VIEW_IDLE,
+        Consistency, CountReply, Entry, Get, GetInView, GetManyReply, GetReply, KeptLog,
+        OpenViewReply, Rejection, VIEW_IDLE,
     },
 };
 use raftnoded_base::{
@@ -58,8 +58,9 @@ impl Routed for Query {
             Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => Members::Any,
             // A member that lags uses this query to learn how far it must catch up, so it cannot answer it itself.
             Plan::Revision => Members::AnyIfStale,
-            // The leader keeps the open views.
-            Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => Members::Leader,
+            // The leader keeps the views, except those of stale reads.
+            Plan::OpenView => Members::AnyIfStale,
+            Plan::InView(view) | Plan::CloseView(view) => Members::Keeper(view),
         }
     }
 
@@ -114,7 +115,7 @@ impl Read for Query {
                 revision,
                 staleness,
             }),
-            Query::GetMany(many) => {
+            Query::GetMany(many) | Query::GetInView(GetInView { many, .. }) => {
                 let entries = state_machine::get_many(state, &many.keys, PAGE_BYTES as u64, now);
                 QueryReply::Found(GetManyReply {
                     entries: entries?,
@@ -306,17 +307,11 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
         }
 
         Plan::OpenView => {
-            debug_assert_eq!(
-                reading.source,
-                Source::Leader,
-                "only the leader keeps views"
-            );
-
             reading.hide_expired().await?;
             let view = reading.view()?;
             Ok(QueryReply::View(OpenViewReply {
                 revision: view.revision,
-                view: views.open(view)?,
+                view: views.open_evicting(view),
             }))
         }
 
@@ -338,9 +333,15 @@ async fn read_in_view(
     query: &Query,
     view: ReadView,
 ) -> Result<QueryReply, Error> {
-    // Refuse a view from before an erasure in the namespace, because it may still show the erased values.
-    let (namespace, _) = query.rules().activity().footprint.first();
-    if namespace.is_some_and(|name| reading.replica.hub.erasures().outdate(name, view.revision)) {
+    // Refuse a view from before an erasure in a namespace, because it may still show the erased values.
+    let is_erased = |name: &str| reading.replica.hub.erasures().outdate(name, view.revision);
+    let shows_erased = if let Query::GetInView(GetInView { many, .. }) = query {
+        many.keys.iter().any(|get| is_erased(&get.namespace))
+    } else {
+        let (namespace, _) = query.rules().activity().footprint.first();
+        namespace.is_some_and(is_erased)
+    };
+    if shows_erased {
         return Err(Error::ViewNotFound);
     }
 

@@ -37,7 +37,7 @@ use std::{
 use common::{
     Client, Error,
     protocol::{ReadIndex, Witness},
-    types::{Consistency, KeptLog, Staleness},
+    types::{Consistency, KeptLog, Staleness, ViewId},
 };
 
 use super::{
@@ -104,8 +104,8 @@ pub(crate) trait Routed: Read {
 /// The members that can answer a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Members {
-    /// Only the leader, even if the client accepts a stale reply.
-    Leader,
+    /// A member that has this view if the read is stale, and the leader otherwise.
+    Keeper(ViewId),
     /// Any member if the read is stale, and the leader otherwise.
     AnyIfStale,
     /// Any member.
@@ -350,7 +350,11 @@ impl Reads {
         request: &impl Routed,
     ) -> Option<Source> {
         if let Consistency::Stale { max_age } = consistency {
-            return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
+            let can_answer = match request.members() {
+                Members::Keeper(view) => self.resources.views.has(view),
+                Members::AnyIfStale | Members::Any => true,
+            };
+            return can_answer.then_some(Source::Stale { max_age });
         }
 
         // This switch skips the read index on purpose, so that tests can show that they detect a stale reply.

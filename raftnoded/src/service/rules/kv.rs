@@ -3,7 +3,9 @@
 use common::{
     Error,
     protocol::{Browse, TypedList, WholeList, Window},
-    types::{CloseView, Count, Get, GetMany, GetRevision, List, OpenView, OperationKind},
+    types::{
+        CloseView, Count, Get, GetInView, GetMany, GetRevision, List, OpenView, OperationKind,
+    },
 };
 use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
@@ -55,6 +57,16 @@ impl QueryPayload for GetMany {
         parts: |many| many.keys.iter().map(AnyQuery::parts).sum(),
         plan: |_| Plan::Keys,
         activity: |many| Label::query(OperationKind::Read, Footprint::Gets(&many.keys)),
+    };
+}
+
+impl QueryPayload for GetInView {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |get| get.many.limits(),
+        rights: |get, user| get.many.rights(user),
+        parts: |get| get.many.parts(),
+        plan: |get| Plan::InView(get.view),
+        activity: |get| get.many.activity(),
     };
 }
 

@@ -105,7 +105,7 @@ async fn lock(source: &Source, (namespace, name): Name) -> Result<Option<Item>, 
         return Ok(None);
     };
 
-    let mut entries = Box::pin(space.list(prefix).keys_only().entries());
+    let mut entries = Box::pin(space.list(prefix).keys_only().unpinned().entries());
     let mut waiters = 0;
     while let Some(entry) = entries.try_next().await? {
         let contends = entry.lease.and_then(|id| name_in(&entry.key, id)) == Some(&name[..]);

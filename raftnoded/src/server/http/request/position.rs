@@ -64,50 +64,22 @@ impl<T> Read<T> {
     }
 }
 
-/// The start of a page: `POSITION` in base64, or `REVISION.POSITION` in a list of a past state.
+/// The token of a page. Its text is base64.
 #[derive(Debug)]
-pub(in crate::server::http) struct PageToken {
-    revision: Option<Revision>,
-    pub(in crate::server::http) position: Bytes,
-}
+pub(in crate::server::http) struct PageToken(pub(in crate::server::http) Bytes);
 
 impl PageToken {
-    pub(in crate::server::http) fn encode(revision: Option<Revision>, position: &[u8]) -> String {
-        let position = BASE64_URL_SAFE_NO_PAD.encode(position);
-        match revision {
-            Some(revision) => format!("{revision}.{position}"),
-            None => position,
-        }
-    }
-
-    fn decode(text: &str) -> Option<Self> {
-        let (revision, position) = match text.split_once('.') {
-            Some((revision, position)) => (Some(revision.parse().ok()?), position),
-            None => (None, text),
-        };
-        let position = BASE64_URL_SAFE_NO_PAD.decode(position).ok()?.into();
-        Some(Self { revision, position })
-    }
-
-    /// Returns the state of the page. That of the first page replaces a time, because `at=10m` moves.
-    pub(in crate::server::http) fn moment(
-        &self,
-        requested: Option<Moment>,
-    ) -> Result<Option<Moment>, Problem> {
-        match (self.revision, requested) {
-            (None, _) => Ok(requested),
-            (Some(first), Some(Moment::Revision(other))) if first != other => Err(
-                Problem::invalid(format!("page: it belongs to a list at revision {first}")),
-            ),
-            (Some(first), _) => Ok(Some(first.into())),
-        }
+    pub(in crate::server::http) fn encode(token: &[u8]) -> String {
+        BASE64_URL_SAFE_NO_PAD.encode(token)
     }
 }
 
 impl<'de> Deserialize<'de> for PageToken {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let token = Self::decode(&String::deserialize(deserializer)?);
-        token.ok_or_else(|| D::Error::custom("use `next` of the previous page"))
+        match BASE64_URL_SAFE_NO_PAD.decode(String::deserialize(deserializer)?) {
+            Ok(token) => Ok(Self(token.into())),
+            Err(_) => Err(D::Error::custom("use `next` of the previous page")),
+        }
     }
 }
 

@@ -268,6 +268,18 @@ impl<'a> Elements<'a> {
         Box::new(Untied::new(self.state.reader, start..end, from, scan))
     }
 
+    /// Returns the members of a sorted set in order, from the one with the first key on.
+    ///
+    /// It bypasses the meter, so that a set with a tie of any size can be read in pages.
+    pub(crate) fn sorted_from(&self, keys: Range<RawKey>) -> Result<Records<'a>, StoreError> {
+        let reader = self.state.reader;
+        let unmetered = move |keys: Range<RawKey>| {
+            let range = (Bound::Included(keys.start), Bound::Excluded(keys.end));
+            scan(reader, range, false).map(|found| found.map_err(StoreError::from))
+        };
+        Ok(Box::new(Untied::resume(reader, keys, unmetered)?))
+    }
+
     /// Like [`within`](Self::within), but it saves the work of sorting [ties](super::ties).
     pub(crate) fn stored_within<'s>(&self, span: &'s Span, from: End) -> Records<'s>
     where

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, iter::Peekable, ops::Range};
 
-use common::protocol::End;
+use common::{protocol::End, types::Rejection};
 use raftnoded_base::engine::{self, RawKey, Reader};
 use raftnoded_base::limits::TIED_BYTES;
 
@@ -52,8 +52,31 @@ where
         }
     }
 
+    /// Like [`new`](Self::new) from the front, but `keys` may start with a member inside a tie.
+    ///
+    /// # Errors
+    /// [`Rejection::InvalidPage`] if that member is gone, because its key does not tell its place in the tie.
+    pub(super) fn resume(
+        reader: &'a dyn Reader,
+        keys: Range<RawKey>,
+        scan: Scan,
+    ) -> Result<Self, StoreError> {
+        let tie = match collection::tie_of(&keys.start) {
+            Some(tie) if Feature::OrderedTies.at_level(level(reader)?) => tie,
+            _ => return Ok(Self::new(reader, keys, End::Front, scan)),
+        };
+        let stored = reader.get(&keys.start)?.ok_or(Rejection::InvalidPage)?;
+        let name = collection::borrow_name(&keys.start, &stored)?;
+        let tail = name.get(ORDERED_BYTES..).unwrap_or_default().to_vec();
+
+        let mut untied = Self::new(reader, tie.end.clone()..keys.end, End::Front, scan);
+        untied.sorted.insert(tail.clone(), (keys.start, stored));
+        untied.unfinished = Some((tie, tail));
+        Ok(untied)
+    }
+
     fn advance(&mut self) -> Result<Option<engine::Record>, StoreError> {
-        if self.sorted.is_empty() {
+        while self.sorted.is_empty() {
             // Continue the current tie, or else take the next record, which may start one.
             let (tie, part) = if let Some((tie, last)) = self.unfinished.take() {
                 let part = first_part((self.scan)(tie.clone()), self.from, Some(&last))?;

@@ -59,7 +59,13 @@ pub fn list_whole(
         Ok(())
     })?;
 
-    for ((place, _), elements) in short.into_iter().zip(elements) {
+    for ((place, record), mut elements) in short.into_iter().zip(elements) {
+        // The records of long members with the same start are in the order of their hashes.
+        if record.kind == CollectionKind::SortedSet {
+            elements.sort_by(|one, other| {
+                (one.score(), one.name()).cmp(&(other.score(), other.name()))
+            });
+        }
         page.elements[place] = Some(elements);
     }
     Ok(page)

@@ -290,12 +290,7 @@ fn long_members_are_in_order_although_an_earlier_level_has_stored_them() {
             assert_eq!(found, Answer::Elements(vec![member.clone()]));
         }
 
-        let page = read_elements(
-            &**store.engine(),
-            &ReadElements::new(DEFAULT, "scores"),
-            store.now,
-        );
-        assert_eq!(page.unwrap().elements, sorted);
+        assert_eq!(elements(&store, "scores"), sorted);
 
         // The pops leave only the first score, as a range of names requires.
         for member in sorted[20..].iter().rev() {

@@ -101,7 +101,8 @@ async fn request(
     with_groups: bool,
     consistency: Consistency,
 ) -> Result<ElementPage, Error> {
-    let mut page = client.elements(read.clone(), None, consistency).await?;
+    // The dashboard follows the changes of a collection, so its pages are not pinned to one state.
+    let mut page = *client.read(read.clone(), consistency).await?;
     if !with_groups || page.last_id.is_none() || read.page.is_some() {
         return Ok(page);
     }

@@ -93,9 +93,14 @@ pub fn read_elements(
         start = start.max(RawKey::from(&token[..]));
     }
 
+    let records = match record.kind == CollectionKind::SortedSet {
+        true => elements.sorted_from(start..end)?,
+        false => elements.between(start, end, End::Front),
+    };
+
     // A page has at least one element, however large that is.
     let mut bytes = 0;
-    for found in elements.between(start, end, End::Front) {
+    for found in records {
         let (place, stored) = found?;
         let element = collection::decode(&place, &stored)?;
         bytes += element.size();
@@ -106,12 +111,6 @@ pub fn read_elements(
             break;
         }
         page.elements.push(element);
-    }
-
-    // A token is a key, so the pages cut the ties of a sorted set in the order of their keys.
-    if record.kind == CollectionKind::SortedSet {
-        page.elements
-            .sort_by_key(|member| (member.score(), member.name().clone()));
     }
     Ok(page)
 }
