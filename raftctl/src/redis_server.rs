@@ -15,6 +15,8 @@ pub(crate) struct Server {
     client: Client,
     /// The URL without user and password.
     pub(crate) name: String,
+    /// Whether the URL has the number of the database.
+    pub(crate) names_database: bool,
 }
 
 impl Server {
@@ -42,7 +44,11 @@ impl Server {
             info = info.set_redis_settings(settings.set_password(password));
         }
         let client = Client::open(info).map_err(|_| invalid())?;
-        Ok(Self { client, name })
+        Ok(Self {
+            client,
+            name,
+            names_database: url.trim_end_matches('/').matches('/').count() > 2,
+        })
     }
 
     pub(crate) fn database(&self) -> i64 {

@@ -81,7 +81,7 @@ async fn collections_survive_an_export_and_an_import() {
     );
     assert_eq!(exported(&raftctl, "copy"), expected);
 
-    let url = format!("redis://{}", cluster.address(0));
+    let url = format!("redis://{}/0", cluster.address(0));
     let copied = raftctl.run(&["import", "from-redis", &url]);
     assert_eq!(copied.code, 0, "{copied:?}");
     for key in ["jobs", "tags", "ranks", "log"] {

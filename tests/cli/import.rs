@@ -224,7 +224,7 @@ async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
     if Etcd::version().is_none() {
         return skip("this machine has no etcd and etcdctl");
     }
-    let ((_cluster, raftctl, _), etcd) = (single().await, Etcd::start(1).await);
+    let ((cluster, raftctl, _), etcd) = (single().await, Etcd::start(1).await);
     let etcdctl = |input: &[u8], arguments: &[&str]| {
         let run = etcd.etcdctl(0, input, arguments);
         assert_eq!(run.code, 0, "{run:?}");
@@ -237,10 +237,28 @@ async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
     etcdctl(b"\xff\n", &["put", "/app/raw"]);
     etcdctl(b"", &["put", "/app/up", "007", "--lease", lease]);
     let export = etcdctl(b"", &["get", "--prefix", "/app/", "-w", "json"]);
-    let imported = raftctl.run_with_input(export.as_bytes(), &["-q", "import", "default"]);
-    let warning =
-        "warning: key \"/app/up\" loses its lease: etcd exports no TTL; --leases adds it\n";
-    imported.is(0, "", warning);
+    let refused = raftctl.run_with_input(export.as_bytes(), &["-q", "import", "default"]);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("--leases"),
+        "{refused:?}"
+    );
+
+    let leases = cluster.directory().join("leases.json");
+    fs::write(
+        &leases,
+        etcdctl(b"", &["lease", "timetolive", lease, "-w", "json"]),
+    )
+    .expect("file");
+    let import = [
+        "-q",
+        "import",
+        "default",
+        "--leases",
+        leases.to_str().expect("path in UTF-8"),
+    ];
+    raftctl
+        .run_with_input(export.as_bytes(), &import)
+        .prints("");
     let expected = [
         "/app/db=db.local",
         "/app/empty=",
@@ -283,7 +301,7 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
         cmd(name).arg(arguments).exec(&mut redis).expect(line);
     }
     let import = |password: &str| {
-        let url = format!("redis://:{password}@127.0.0.1:{}", server.port);
+        let url = format!("redis://:{password}@127.0.0.1:{}/0", server.port);
         raftctl.run(&["-q", "import", "default", &url])
     };
     for (password, code) in [("s3cret-not", 1), ("s3cret/", 2)] {
@@ -291,11 +309,7 @@ async fn redis_arrives_with_equal_keys_values_and_ttls() {
         assert_eq!(failed.code, code, "{failed:?}");
         assert!(!failed.stderr.contains("s3cret"), "{failed:?}");
     }
-    import("s3cret").is(
-        0,
-        "",
-        "warning: skipped database 3; a URL that ends with /3 imports it\n",
-    );
+    import("s3cret").is(0, "", "warning: other databases have keys, too: 3\n");
     assert_eq!(pairs(&raftctl, "default"), expected);
     let ttl = |key| {
         let found = raftctl.run(&["get", "default", key, "-o", "json"]);

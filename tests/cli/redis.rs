@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::single;
 use crate::harness::{
-    cluster::Cluster,
+    cluster::{Cluster, free_port},
     redis_server::Redis,
     resp::{Client, command},
     skip,
@@ -184,9 +184,9 @@ async fn an_import_and_its_dry_run_name_all_that_stays_behind() {
         old.pipeline(&[command("FUNCTION LOAD").arg(library).to_owned()]),
         ["shop"]
     );
-    let mut losses = vec!["TTL of key \"long\"", "skipped \"\"", "library \"shop\""];
+    let mut losses = vec!["cannot import \"\"", "library \"shop\""];
     match &*old.run("HEXPIRE tokens 600 FIELDS 1 a") {
-        "[1]" => losses.push("fields of hash \"tokens\""),
+        "[1]" => losses.push("cannot import \"tokens\""),
         _ => eprintln!("fields expire only from Redis 7.4 on, so that part is skipped"),
     }
     let import = [
@@ -196,8 +196,14 @@ async fn an_import_and_its_dry_run_name_all_that_stays_behind() {
         "-o",
         "plain",
     ];
-    let dry = raftctl.run(&[&import[..], &["--dry-run"]].concat());
-    let real = raftctl.run(&import);
+    let refused = raftctl.run(&import);
+    assert!(
+        refused.code == 1 && refused.stderr.contains("--skip-unfit"),
+        "{refused:?}"
+    );
+
+    let dry = raftctl.run(&[&import[..], &["--skip-unfit", "--dry-run"]].concat());
+    let real = raftctl.run(&[&import[..], &["--skip-unfit"]].concat());
     for run in [&dry, &real] {
         assert!(
             run.code == 0 && losses.iter().all(|it| run.stderr.contains(it)),
@@ -205,16 +211,44 @@ async fn an_import_and_its_dry_run_name_all_that_stays_behind() {
             run.stderr
         );
     }
-    assert!(real.text().starts_with("4\t1\t"), "{real:?}");
-    for said in [
-        "would add 4 keys, change 0 and keep 0; it would skip 1 key",
-        "errors: \"CLIENT TRACKING\" (1 call), \"FUNCTION LOAD\" (1 call), \"GEOADD\" (1 call)",
-        "monitoring send: \"SLOWLOG GET\" (1 call)\n",
-    ] {
-        assert!(dry.stderr.contains(said), "{}", dry.stderr);
-    }
+    let skipped = losses.len() - 1;
+    assert!(
+        real.text()
+            .starts_with(&format!("{}\t{skipped}\t", 5 - skipped)),
+        "{real:?}"
+    );
+    let missing =
+        "errors: \"CLIENT TRACKING\" (1 call), \"FUNCTION LOAD\" (1 call), \"GEOADD\" (1 call)\n";
+    assert!(dry.stderr.contains(missing), "{}", dry.stderr);
     let ttl = Client::connect(cluster.address(0)).run("TTL long");
     assert!(ttl.starts_with("315"), "{ttl}");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_import_refuses_a_server_whose_scan_would_miss_keys() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut old = Client::connect(&address);
+    old.run("ACL SETUSER app on >secret ~* +@all -@dangerous; SET a 1; SELECT 1; SET b 2");
+    let refuses = |database: &str, code, message| {
+        for user in ["", "app:secret@"] {
+            let run = raftctl.run(&[
+                "import",
+                "default",
+                &format!("redis://{user}{address}{database}"),
+            ]);
+            assert!(run.code == code && run.stderr.contains(message), "{run:?}");
+        }
+    };
+
+    refuses("", 2, "other databases");
+    old.run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
+    refuses("/0", 1, "is a replica");
+    assert_eq!(Client::connect(cluster.address(0)).run("DBSIZE"), "0");
 }
 
 #[tokio::test]

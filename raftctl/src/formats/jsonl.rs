@@ -25,7 +25,7 @@ use super::{
     FilterPart, Item, MAX_RECORD_BYTES,
     collection::Parts,
     read::{
-        self, MARK, Sink,
+        self, Sink,
         record::{Dialect, Object, cause, check_type},
     },
 };
@@ -156,6 +156,7 @@ impl<R: BufRead> Reader<R> {
     fn run(&mut self, dialect: Option<Dialect>, sink: &mut Sink) -> Result<(), Failure> {
         loop {
             let text = self.text()?;
+            read::check_mark(&text, self.line, sink)?;
             let is_blank = !text.is_empty() && text.trim_ascii().is_empty();
 
             // If a collection is open, the line must be its next element. After the last item of a stream, the line may
@@ -332,7 +333,6 @@ impl<R: BufRead> Reader<R> {
             Ok(length) if length > MAX_RECORD_BYTES => {
                 Err(self.invalid("the line is longer than 128 MiB"))
             }
-            Ok(_) if text.starts_with(MARK.as_bytes()) => Ok(text.split_off(MARK.len())),
             Ok(_) => Ok(text),
         }
     }
@@ -514,7 +514,7 @@ pub(super) mod tests {
             ("[]\n".to_owned(), "line 4: not a JSON object"),
             (
                 "{\"key\":5}\n".to_owned(),
-                "line 4: invalid type: integer `5`, expected a string (column 8)",
+                "line 4: expected a string (column 8)",
             ),
         ] {
             let (batches, ended) = read(&format!("{HEADER}\n{}{rest}", lines(&["a", "b"])), 9);

@@ -117,7 +117,7 @@ async fn a_move_from_etcd_never_lowers_the_revision() {
     let import = |cluster: &Cluster| {
         cluster
             .raftctl(0)
-            .run_with_input(&file, &["import", "etcd"])
+            .run_with_input(&file, &["import", "etcd", "--skip-unfit"])
     };
 
     let low = Cluster::single(&[]).await.with_etcd().await;
@@ -150,7 +150,7 @@ async fn a_move_from_etcd_never_lowers_the_revision() {
     let cluster = cluster.started().await.with_etcd().await;
     let imported = import(&cluster);
     assert!(
-        imported.code == 0 && imported.stderr.contains("skipped"),
+        imported.code == 0 && imported.stderr.contains("it has a lease"),
         "{imported:?}"
     );
 

@@ -292,7 +292,7 @@ async fn a_bitmap_of_user_ids_is_a_string_and_survives_an_export() {
         .run(&["-q", "undo", "default", "few", "--yes"])
         .prints("");
     assert_eq!(client.run("DEL all; SETBIT few 200000000 1"), "1; 0");
-    let source = format!("redis://{}", cluster.address(follower));
+    let source = format!("redis://{}/0", cluster.address(follower));
     raftctl.run(&["import", "2", &source]);
     assert_eq!(
         client.run("SELECT 2; STRLEN few; BITCOUNT few"),

@@ -47,10 +47,11 @@ delete, it writes nothing and exits with 4.
 
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
-Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace skips \
-keys with a TTL, and keys with a lease that --leases does not describe.
+Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace cannot \
+hold a key with a TTL. A key with a lease of etcd needs --leases.
 
-From Redis, each key arrives or is counted as skipped, and warnings name what stays behind. \
+The import fails if a key cannot arrive whole, unless you pass --skip-unfit. It refuses a Redis \
+that is loading or not in sync. If several databases have keys, the URL must name one. \
 --dry-run also names the commands that the server has run and raftnode lacks.
 
 --dry-run names all keys that exceed a limit on sizes. An import stops at the first one, unless \
@@ -79,7 +80,7 @@ pub(crate) struct Args {
     pub(crate) namespace: String,
     /// File, folder or redis:// URL; by default, read stdin
     source: Option<PathBuf>,
-    /// Format of the source: jsonl, json, env, docker, systemd, properties, ini, ini-python, ini-php, ini-mysql, yaml, toml, csv, tsv, etcd, consul or dir
+    /// Format of the source: jsonl, json, env, dotenv, docker, systemd, properties, ini, ini-python, ini-php, ini-mysql, yaml, toml, csv, tsv, etcd, consul or dir
     #[arg(long, value_enum, ignore_case = true, hide_possible_values = true)]
     format: Option<Format>,
     /// Documents of a YAML or properties file, from 1 and in order; a later one overrides an earlier one
@@ -97,6 +98,9 @@ pub(crate) struct Args {
     /// Store the numbers, booleans and nulls of JSON, YAML and TOML as strings
     #[arg(long)]
     strings: bool,
+    /// Store doubtful text as it is typed, such as $HOME in an env file
+    #[arg(long)]
+    literal: bool,
     /// Output of `etcdctl lease timetolive -w json` for the leases of an etcd export
     #[arg(long, value_name = "FILE", conflicts_with = "replace")]
     leases: Option<PathBuf>,
@@ -217,6 +221,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         // A plain import stores only the keys of its source.
         records_names: args.replace || args.prefix.is_some(),
         wants_strings: args.strings,
+        is_literal: args.literal,
+        skips_unfit: args.skip_unfit,
         leases: leases.unwrap_or_default().into(),
     };
     let mut reader = source.start(args, target, output);

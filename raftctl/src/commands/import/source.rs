@@ -291,7 +291,6 @@ impl Reader {
                 Event::Flat => self.is_flat = true,
                 Event::Skipped => self.skipped += 1,
                 Event::Detail(text) => self.bar.suspend(|| output.verbose(&text)),
-                Event::Note(text) => self.bar.suspend(|| output.note(&text)),
                 Event::Warning(text) => self.bar.suspend(|| warning(&text)),
             }
         }

@@ -14,19 +14,20 @@ use serde::{
     de::{IgnoredAny, MapAccess, Visitor},
 };
 
-use super::{Format, Sink, comments::WithoutComments, guess, invalid};
+use super::{Format, Options, comments::WithoutComments, guess, invalid};
 use crate::output::{Failure, command, hint};
 
 /// The number of bytes that decide.
 pub(super) const HEAD_BYTES: usize = 64 * 1024;
 
-/// Reads the start of the input. It stops after a first line with a key, because a pipe may be slow.
-pub(super) fn head(input: impl BufRead, chosen: Option<Format>) -> io::Result<Vec<u8>> {
+/// Reads the start of the input. It stops after a first line with a key, because a pipe may be slow. In a file that is
+/// named as JSON, the second line counts, too.
+pub(super) fn head(input: impl BufRead, options: &Options) -> io::Result<Vec<u8>> {
     let mut head = Vec::new();
-    if chosen != Some(Format::Jsonl) {
+    if options.format != Some(Format::Jsonl) {
         let mut input = input.take(HEAD_BYTES as u64);
         input.read_until(b'\n', &mut head)?;
-        if !has_lines(&head) {
+        if !has_lines(&head) || options.path.as_deref().and_then(by_name) == Some(Format::Json) {
             input.read_to_end(&mut head)?;
         }
     }
@@ -54,16 +55,16 @@ pub(super) fn has_lines(head: &[u8]) -> bool {
 ///
 /// # Errors
 /// If no format fits.
-pub(super) fn format(
-    head: &[u8],
-    path: Option<&Path>,
-    sink: &mut Sink,
-) -> Result<Option<Format>, Failure> {
+pub(super) fn format(head: &[u8], path: Option<&Path>) -> Result<Option<Format>, Failure> {
     let text = String::from_utf8_lossy(head).replace(super::MARK, "");
+    let named = path.and_then(|path| by_name(path).or_else(|| ini_by_name(path, &text)));
+
     if has_lines(head) {
         // One line with `key` and `value` is also a valid object of two names.
-        if path.and_then(by_name) == Some(Format::Json) && !text.contains("raftnode_export") {
-            sink.warn("line 1 is read as a record; --format jsonl confirms that, and --format json reads its fields as keys".to_owned());
+        let is_export = text.contains("raftnode_export") || text.contains("mod_revision");
+        if named == Some(Format::Json) && !is_export && !text.trim().contains('\n') {
+            return Err(invalid(1, "this is a record, but also a document")
+                .with_hint("--format jsonl reads one key, and --format json one for each field"));
         }
         Ok(Some(Format::Jsonl))
     } else if head.contains(&0) {
@@ -72,11 +73,12 @@ pub(super) fn format(
             command("put NS KEY --file FILE"),
             " stores any bytes"
         ]))
-    } else if is_etcd(&text, sink) {
+    } else if is_etcd(&text)? {
         Ok(Some(Format::Etcd))
-    } else if let Some(format) = path.and_then(|it| by_name(it).or_else(|| ini_by_name(it, &text)))
-    {
-        Ok(Some(format))
+    } else if named == Some(Format::Jsonl) && text.trim_start().starts_with('[') {
+        Ok(Some(Format::Json))
+    } else if named.is_some() {
+        Ok(named)
     } else {
         match guess::candidates(&text)[..] {
             [] => Err(guess::unknown(&text, &[])),
@@ -87,7 +89,10 @@ pub(super) fn format(
 }
 
 /// Whether the text starts a reply of etcd. Its members may have any order.
-fn is_etcd(text: &str, sink: &mut Sink) -> bool {
+///
+/// # Errors
+/// If it may also be a document.
+fn is_etcd(text: &str) -> Result<bool, Failure> {
     let mut json = Vec::new();
     // The text may end within a comment.
     let _ = WithoutComments::new(text.as_bytes()).read_to_end(&mut json);
@@ -97,16 +102,14 @@ fn is_etcd(text: &str, sink: &mut Sink) -> bool {
         .iter()
         .all(|it| ["header", "kvs", "count", "more"].contains(&it.as_str()))
     {
-        return false;
+        return Ok(false);
     }
     let is_certain = has("header", "\"cluster_id\"") || has("kvs", "\"mod_revision\"");
     if !is_certain && has("kvs", "\"key\"") {
-        sink.warn_in(
-            1,
-            "`kvs` is read as a nested list; if it has the keys of etcd, add --format etcd",
-        );
+        return Err(invalid(1, "`kvs` may have the keys of etcd")
+            .with_hint("--format etcd decodes them, and --format json reads a nested list"));
     }
-    is_certain
+    Ok(is_certain)
 }
 
 fn by_name(path: &Path) -> Option<Format> {

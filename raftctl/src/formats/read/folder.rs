@@ -39,15 +39,16 @@ pub(crate) fn read(root: &Path, sink: &mut Sink) -> Result<(), Failure> {
             .symlink_metadata()
             .map_err(|error| failure(&path, &error))?;
         let is_inside = || path.canonicalize().is_ok_and(|it| it.starts_with(&root));
-        let mut skip = |reason| sink.warn_of(reason, format!("skipped {}: {reason}", quote(key)));
-        if is_reserved(&name) {
-            skip("it belongs to an export or to the file system");
-        } else if kind.is_dir() && name.ends_with(".git") {
-            skip("it belongs to Git");
-        } else if kind.is_dir() {
+
+        // These belong to an export, to the file system or to Git.
+        if is_reserved(&name) || kind.is_dir() && name.ends_with(".git") {
+            continue;
+        }
+
+        if kind.is_dir() {
             open.extend(entries(&path, &name)?);
         } else if !path.is_file() || kind.is_symlink() && !is_inside() {
-            skip("not a file in this folder");
+            sink.skip(key, "it is not a file in this folder")?;
         } else {
             let value = content(&path).map_err(|error| failure(&path, &error))?;
             number += 1;

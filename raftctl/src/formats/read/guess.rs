@@ -102,6 +102,8 @@ fn reading(text: &str, format: Format, seed: &RandomState) -> Result<Reading, Fa
         true
     };
     Sink::run(1000, &mut send, |sink| {
+        // The real reading refuses doubtful text. Here that would only hide a format that fits.
+        sink.target.is_literal = true;
         document(text.as_bytes(), format, &[], sink)
     })?;
     Ok(reading)

@@ -253,20 +253,11 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
 
                 // The other members of a reply of etcd only describe the export.
                 (Some(Dialect::Etcd), "header") => self.sink.check_etcd_revision(revision(&value)),
-                // Refuse an incomplete export with --replace, which would delete the keys that it lacks.
-                (Some(Dialect::Etcd), "more")
-                    if self.sink.target.is_replaced && value.get() == "true" =>
-                {
-                    Err(invalid(first_line, "the export is incomplete")
-                        .with_hint("repeat it without --limit"))
+                (Some(Dialect::Etcd), "more") if value.get() == "true" => {
+                    Err(invalid(first_line, "etcd has more keys than this export")
+                        .with_hint("repeat it without --limit, or import only this part: jq .kvs"))
                 }
-                (Some(Dialect::Etcd), "count" | "more") => {
-                    if name == "more" && value.get() == "true" {
-                        let text = "etcd has more keys than this export; repeat it without --limit";
-                        self.sink.warn(text.to_owned());
-                    }
-                    Ok(())
-                }
+                (Some(Dialect::Etcd), "count" | "more") => Ok(()),
                 _ => Err(invalid(first_line, "not an export of etcd or Consul")),
             };
             self.finish::<A::Error>(read)?;

@@ -11,7 +11,7 @@ use crate::output::{Exit, Failure};
 /// A renewal restores the TTL of the import. So a lease keeps this many seconds if it was granted as many.
 const RENEWABLE: i64 = 60;
 
-/// The TTL of each lease that has not expired.
+/// The TTL of each lease. It is zero if the lease has expired.
 pub(crate) type Leases = HashMap<LeaseId, Duration>;
 
 /// The output of `etcdctl lease timetolive -w json`.
@@ -36,10 +36,13 @@ pub(crate) fn read(path: &Path) -> Result<Leases, Failure> {
                 "--leases takes the output of `etcdctl lease timetolive ID -w json` for each lease",
             )
         })?;
-        if ttl > 0 {
-            let seconds = ttl.max(granted.min(RENEWABLE)).unsigned_abs();
-            leases.insert(id, Duration::from_secs(seconds).min(MAX_TTL));
-        }
+
+        // etcd gives -1 for a lease that has expired, and 0 in its last second.
+        let seconds = match ttl {
+            ..0 => 0,
+            _ => ttl.max(granted.min(RENEWABLE)).unsigned_abs(),
+        };
+        leases.insert(id, Duration::from_secs(seconds).min(MAX_TTL));
     }
     Ok(leases)
 }

@@ -5,6 +5,9 @@
 //!
 //! A few bytes of input can describe many keys, so a reader never collects its items. One that builds a tree limits
 //! its nodes.
+//!
+//! A reader neither guesses nor drops anything. It asks [`Sink::keep_as_typed`] if a text has two meanings, and
+//! [`Sink::leave_behind`] if something cannot arrive. Both fail, unless the user has passed their option.
 
 mod assignments;
 mod comments;
@@ -47,13 +50,17 @@ pub(crate) use self::{
     sink::{Event, Sink, Target},
 };
 use super::{jsonl, shape::MAX_DEPTH};
-use crate::output::{Exit, Failure, error::reason, text::quote};
+use crate::output::{
+    Exit, Failure,
+    error::reason,
+    text::{counted, quote},
+};
 
 /// The maximum size of a source that is read whole.
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 
 /// The byte order mark. `cat` leaves one at the start of each file that it joins.
-pub(super) const MARK: &str = "\u{feff}";
+const MARK: &str = "\u{feff}";
 
 /// The format of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -61,8 +68,8 @@ pub(crate) enum Format {
     Jsonl,
     #[value(alias = "jsonc")]
     Json,
-    #[value(alias = "dotenv")]
     Env,
+    Dotenv,
     Docker,
     Systemd,
     Properties,
@@ -106,10 +113,10 @@ pub(crate) struct Options {
 pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Result<(), Failure> {
     let chosen = options.format;
     let mut input = BufReader::with_capacity(256 * 1024, common::text::decode(input));
-    let head = detect::head(&mut input, chosen).map_err(|error| unreadable(&error))?;
+    let head = detect::head(&mut input, options).map_err(|error| unreadable(&error))?;
     let format = match chosen {
         Some(_) => chosen,
-        None => detect::format(&head, options.path.as_deref(), sink)?,
+        None => detect::format(&head, options.path.as_deref())?,
     };
     format.map_or(Ok(()), |format| allow_documents(format, options))?;
     sink.find_repeats(options.repeats);
@@ -126,9 +133,12 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
         Some(Format::Dir) => Err(Failure::usage("not a folder", "omit --format dir")),
         _ => {
             let bytes = whole(input)?;
+            for (line, text) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
+                check_mark(text, line, sink)?;
+            }
             sink.document(bytes.clone());
-            let format =
-                format.map_or_else(|| guess::format(&utf8(&bytes)?.replace(MARK, "")), Ok)?;
+
+            let format = format.map_or_else(|| guess::format(utf8(&bytes)?), Ok)?;
             allow_documents(format, options)?;
             document(&bytes, format, &options.documents, sink)
         }
@@ -137,13 +147,8 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
 
 /// Reads an input that is in memory.
 fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
-    let unmarked = str::from_utf8(bytes)
-        .ok()
-        .filter(|it| it.contains(MARK))
-        .map(|it| unmark(it, format, sink));
-    let bytes = unmarked.as_ref().map_or(bytes, String::as_bytes);
     match format {
-        Format::Env => env::read(utf8(bytes)?, sink),
+        Format::Env | Format::Dotenv => env::read(utf8(bytes)?, format, sink),
         Format::Docker => env::docker::read(utf8(bytes)?, sink),
         Format::Systemd => env::systemd::read(utf8(bytes)?, sink),
         Format::Properties => properties::read(bytes, chosen, sink),
@@ -160,28 +165,13 @@ fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Re
     }
 }
 
-/// Removes the byte order marks at the start of lines, and warns of others.
-fn unmark(text: &str, format: Format, sink: &mut Sink) -> String {
-    for (line, text) in lines::numbered(text) {
-        check_marks(text.trim_start_matches(MARK), line, sink);
+/// Refuses a line that starts with a byte order mark, which would become an invisible part of a key.
+pub(super) fn check_mark(text: &[u8], line: u64, sink: &Sink) -> Result<(), Failure> {
+    if !text.starts_with(MARK.as_bytes()) {
+        return Ok(());
     }
-    match format {
-        // An export may have one after a line break in a value, so these readers decide.
-        Format::Env | Format::Docker | Format::Csv | Format::Tsv => text.to_owned(),
-        _ => text
-            .split_inclusive(['\n', '\r'])
-            .map(|it| it.trim_start_matches(MARK))
-            .collect(),
-    }
-}
-
-fn check_marks(text: &str, line: u64, sink: &mut Sink) {
-    if text.contains(MARK) {
-        sink.warn_in(
-            line,
-            "a byte order mark is kept; if another file starts there, add a line break before it",
-        );
-    }
+    let doubt = "a byte order mark starts the line, as in joined files";
+    sink.keep_as_typed(line, doubt, "remove it, or import each file separately")
 }
 
 fn whole(input: impl Read) -> Result<Bytes, Failure> {
@@ -212,30 +202,19 @@ fn allow_documents(format: Format, options: &Options) -> Result<(), Failure> {
     Err(Failure::usage(message, "omit --document"))
 }
 
-/// Checks the choice among documents that start in these lines. Lists them if the user has not chosen.
-fn check_choice(starts: &[u64], chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
-    const MAX_LISTED: usize = 20;
-    let listed = (1..).zip(starts).take(MAX_LISTED);
-    let listed: Vec<_> = listed
-        .map(|(number, line)| format!("{number} (line {line})"))
-        .collect();
-    let more = if starts.len() > MAX_LISTED {
-        ", ..."
-    } else {
-        ""
-    };
-    let hint = format!("--document chooses among {}{more}", listed.join(", "));
-    if let Some(missing) = chosen.iter().find(|it| **it as usize > starts.len()) {
-        let message = format!("there is no document {missing}");
-        return Err(Failure::usage(
-            message,
-            if starts.is_empty() { "" } else { &hint },
-        ));
+/// The hint for a key that several documents of a file have.
+const CHOOSE: &str =
+    "choose one with --document 1, or let one override another with --document 1,2";
+
+/// Checks that a file with `count` documents has the chosen ones.
+fn check_choice(count: usize, chosen: &[u32]) -> Result<(), Failure> {
+    match chosen.iter().find(|number| **number as usize > count) {
+        Some(missing) => Err(Failure::usage(
+            format!("there is no document {missing}"),
+            format!("the file has {}", counted(count as u64, "document")),
+        )),
+        None => Ok(()),
     }
-    if chosen.is_empty() && starts.len() > 1 {
-        sink.warn(format!("all {} documents are read; {hint}", starts.len()));
-    }
-    Ok(())
 }
 
 /// Appends a nested name to the name of its parent, which the top level lacks.

@@ -94,10 +94,7 @@ impl<'a> Container<'a> {
         // --replace, which decides that later from the existing keys.
         match (self.is_flat, sink.target.records_names) {
             (true, false) => {}
-            (true, true) if !sink.target.is_replaced => {
-                let text = format!("line {line}: the file is flat, so {first} is read as a path");
-                sink.note("flat", text);
-            }
+            (true, true) if !sink.target.is_replaced => {}
             (false, false) => {
                 let text = format!(
                     "line {line}: `export --nested` restores the name {first} only after an import with --prefix or --replace"

@@ -4,36 +4,48 @@
 
 use std::borrow::Cow;
 
-use super::{Sink, assignments::Assignments, check_choice, invalid, lines};
+use super::{
+    CHOOSE, Sink, assignments::Assignments, check_choice, invalid, lines, seen::Seen, twice,
+};
 use crate::output::Failure;
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
 pub(super) fn read(bytes: &[u8], chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
-    let text = decode(bytes, sink);
-    let mut starts = vec![1];
-    entries(&text, |document, line, _| {
+    let text = decode(bytes);
+
+    // Documents are profiles, so one overrides another only if the user says so. `starts` has their first lines.
+    let (mut starts, mut names) = (vec![1], Seen::default());
+    entries(&text, |document, line, entry| {
         starts.resize(document, line);
-        Ok(())
+        let (name, _) = split(entry);
+        match names.replace(name, line) {
+            Some(earlier) if chosen.is_empty() && earlier < starts[document - 1] => {
+                Err(twice(name, line, earlier).with_hint(CHOOSE))
+            }
+            _ => Ok(()),
+        }
     })?;
-    check_choice(&starts, chosen, sink)?;
+    check_choice(starts.len(), chosen)?;
+
     Assignments::read(sink, |assignments| {
         entries(&text, |document, line, entry| {
             if !chosen.is_empty() && chosen.iter().all(|it| *it as usize != document) {
                 return Ok(());
             }
             let (name, value) = split(entry);
+            let sink = &assignments.sink;
             if value.len() > 1 && value.starts_with('"') && value.ends_with('"') {
-                assignments
-                    .sink
-                    .warn_in(line, "the quotes are part of the value, as in Java");
+                sink.keep_as_typed(line, "Java keeps the quotes in the value", "remove them")?;
             }
             if name.starts_with(['<', '[', '{', '}']) || value == "{" {
-                assignments.sink.warn_of(
-                    "format",
-                    format!("line {line} looks like another format, but is read as a property"),
-                );
+                sink.keep_as_typed(
+                    line,
+                    "this looks like another format",
+                    "name it with --format",
+                )?;
             }
+
             let unescape = |text| unescape(text).map_err(|message| invalid(line, message));
             assignments.set(line, &unescape(name)?, unescape(value)?)
         })
@@ -41,14 +53,9 @@ pub(super) fn read(bytes: &[u8], chosen: &[u32], sink: &mut Sink) -> Result<(), 
 }
 
 /// Tries UTF-8 and then ISO 8859-1, as a resource bundle does.
-fn decode<'a>(bytes: &'a [u8], sink: &mut Sink) -> Cow<'a, str> {
-    match super::utf8(bytes) {
-        Ok(text) => text.into(),
-        Err(failure) => {
-            sink.warn(format!("{failure}, so the file is read as ISO 8859-1"));
-            bytes.iter().copied().map(char::from).collect()
-        }
-    }
+fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    let latin = |_| bytes.iter().copied().map(char::from).collect();
+    str::from_utf8(bytes).map_or_else(latin, Cow::from)
 }
 
 /// Passes on each entry with the numbers of its document and its first line. Continued lines are joined.

@@ -10,7 +10,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{Sink, excerpt, invalid};
+use super::{Format, Sink, excerpt, invalid};
 use crate::{
     formats::{Item, shape},
     output::{Failure, text::from_base64},
@@ -59,41 +59,47 @@ pub(crate) enum Dialect {
 /// Notices records of etcd or Consul that lack the optional fields by which they are recognized.
 #[derive(Default)]
 pub(super) struct Encodings {
-    /// The first record that is kept as it is, although it is the base64 of a text, and its likely format.
-    suspect: Option<(u64, &'static str)>,
+    /// The first line with base64 that can hardly be a word, and its likely format.
+    suspect: Option<(u64, Format)>,
     has_plain_text: bool,
-    has_decoded: bool,
 }
 
 impl Encodings {
-    fn add(&mut self, item: &Item, dialect: Dialect) {
-        self.has_decoded |= dialect != Dialect::Plain;
-        if dialect != Dialect::Plain || self.has_plain_text {
+    /// Looks at a record that is kept as it is.
+    fn add(&mut self, item: &Item) {
+        if self.has_plain_text || item.value.is_empty() {
             return;
         }
-        let decode = |bytes| from_base64(str::from_utf8(bytes).ok()?);
-        let is_text = |bytes: Vec<u8>| {
-            String::from_utf8(bytes).is_ok_and(|it| {
-                !it.is_empty() && it.chars().all(|it| it.is_whitespace() || !it.is_control())
-            })
+        let (format, text) = match is_base64_of_text(&item.key) && decoded(&item.value).is_some() {
+            true => (Format::Etcd, &item.key),
+            false => (Format::Consul, &item.value),
         };
-        match decode(&item.value).map(is_text) {
-            None => self.has_plain_text = true,
-            Some(false) if !self.has_decoded || item.value.is_empty() => {}
-            Some(_) => {
-                let is_etcd = decode(&item.key).is_some_and(is_text);
-                self.suspect
-                    .get_or_insert((item.line, if is_etcd { "etcd" } else { "consul" }));
-            }
+        self.has_plain_text = !is_base64_of_text(text);
+
+        // Some short words, such as `city`, are the base64 of a text by chance.
+        if text.len() > 8 || text.ends_with(b"=") {
+            self.suspect.get_or_insert((item.line, format));
         }
     }
 
-    pub(super) fn doubt(&self) -> Option<String> {
-        let (line, format) = self.suspect.filter(|_| !self.has_plain_text)?;
-        Some(format!(
-            "line {line}: the values look like base64, but are kept as they are; --format {format} decodes them"
-        ))
+    /// Fails if all records so far look encoded.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let Some((line, format)) = self.suspect.filter(|_| !self.has_plain_text) else {
+            return Ok(());
+        };
+        let hint = format!("--format {format} decodes them, and --literal keeps them");
+        Err(invalid(line, "the values look like base64").with_hint(hint))
     }
+}
+
+fn decoded(base64: &[u8]) -> Option<Vec<u8>> {
+    from_base64(str::from_utf8(base64).ok()?)
+}
+
+fn is_base64_of_text(base64: &[u8]) -> bool {
+    let text = decoded(base64).and_then(|bytes| String::from_utf8(bytes).ok());
+    let is_visible = |character: char| character.is_whitespace() || !character.is_control();
+    text.is_some_and(|text| text.chars().all(is_visible))
 }
 
 /// The members of a JSON object in their order, with unparsed values.
@@ -174,49 +180,33 @@ impl Object<'_> {
                 ),
             );
         }
-        if chosen.is_none() && dialect != Dialect::Plain {
-            let text = "the fields are those of etcd or Consul, so their base64 is decoded";
-            sink.note("base64", text.to_owned());
-        }
-        if chosen.is_none() {
-            sink.encodings.add(&item, dialect);
+        if chosen.is_none() && dialect == Dialect::Plain {
+            sink.encodings.add(&item);
         }
 
-        let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
-        // An export of etcd has the id of a lease, but not its TTL, which comes from --leases. If that names the lease,
-        // the key keeps the lease in an etcd namespace, and gets the TTL in any other. The gateway of etcd sends
-        // numbers as strings, so remove the quotes.
-        let lease = self.get("lease").map(|it| it.get().trim_matches('"'));
-        if let Some(lease) = lease.filter(|it| *it != "0" && dialect == Dialect::Etcd) {
-            let known = lease
-                .parse()
-                .ok()
-                .and_then(|id| sink.target.leases.get_key_value(&id));
-            match (known, sink.target.etcd) {
-                (Some((id, _)), Some(_)) => item.lifetime = Lifetime::Lease(id.cast_unsigned()),
-                (Some((_, ttl)), None) => item.lifetime = Lifetime::Ttl(*ttl),
-                (None, None) if sink.target.leases.is_empty() => {
-                    let key = excerpt(&item.key);
-                    sink.warn_of(
-                        "lease",
-                        format!("key {key} loses its lease: etcd exports no TTL; --leases adds it"),
-                    );
-                }
-                (None, _) => {
-                    let reason = match sink.target.leases.is_empty() {
-                        true => "it has a lease, and etcd exports no TTL; --leases keeps such keys",
-                        false => "its lease has expired, or is missing from --leases",
-                    };
-                    sink.skip(&item.key, reason);
+        // An export of etcd has the id of a lease, but not its TTL, which comes from --leases. The key keeps the lease
+        // in an etcd namespace, and gets the TTL in any other. The gateway of etcd sends numbers as strings.
+        let lease = self.get("lease").map(|id| id.get().trim_matches('"'));
+        if let Some(lease) = lease.filter(|id| *id != "0" && item.lifetime == Lifetime::Default) {
+            let id = lease.parse().ok();
+            item.lifetime = match id.and_then(|id| sink.target.leases.get_key_value(&id)) {
+                Some((_, ttl)) if ttl.is_zero() => {
+                    sink.skip_gone(&item.key);
                     return Ok(());
                 }
-            }
+                Some((id, _)) if sink.target.etcd.is_some() => Lifetime::Lease(id.cast_unsigned()),
+                Some((_, ttl)) => Lifetime::Ttl(*ttl),
+                None => {
+                    return sink.skip(&item.key, "it has a lease, and --leases must give its TTL");
+                }
+            };
         }
 
         // Warn of the fields that are lost. Consul's `flags` is no loss if it is 0.
+        let has_flags = self.get("flags").is_some_and(|flags| flags.get() != "0");
         for (name, _) in &self.0 {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
-            let is_unused = dialect == Dialect::Consul && is(&"flags") && !is_set("flags");
+            let is_unused = dialect == Dialect::Consul && is(&"flags") && !has_flags;
             if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
                 sink.warn_of(
                     "field",
@@ -286,11 +276,16 @@ pub(super) fn text(value: &RawValue) -> Result<Cow<'_, str>, String> {
     }
 }
 
-/// Returns the message of an error without its position.
+/// Returns the message of an error without its position, and without the value that serde has found.
 pub(crate) fn cause(error: &serde_json::Error) -> String {
     let message = error.to_string();
-    let cause = message.split(" at line ").next();
-    cause.unwrap_or_default().to_owned()
+    let cause = message
+        .rsplit_once(" at line ")
+        .map_or(&*message, |(cause, _)| cause);
+    match cause.rsplit_once(", expected ") {
+        Some((_, expected)) => format!("expected {expected}"),
+        None => cause.to_owned(),
+    }
 }
 
 /// Parses the fields `ttl_ms` and `ttl`. The second has a unit, or counts seconds.
@@ -322,8 +317,11 @@ mod tests {
     use super::cause;
 
     #[test]
-    fn the_cause_of_an_error_has_no_position() {
+    fn the_cause_of_an_error_has_no_position_and_no_value() {
         let error = serde_json::from_str::<serde_json::Value>("{\"a\" 1}").unwrap_err();
         assert_eq!(cause(&error), "expected `:`");
+
+        let error = serde_json::from_str::<bool>("\"s3cret, expected at line 1\"").unwrap_err();
+        assert_eq!(cause(&error), "expected a boolean");
     }
 }

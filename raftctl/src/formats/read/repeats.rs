@@ -2,13 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{
-    excerpt,
-    seen::{MAX_NAMES, Seen},
-};
+use super::{excerpt, seen::Seen};
 use crate::{
     formats::Item,
-    output::{Exit, Failure, text::grouped},
+    output::{Exit, Failure},
 };
 
 /// The handling of a key that comes twice.
@@ -28,7 +25,6 @@ pub(super) struct Repeats {
     is_within_key: bool,
     /// Whether the latest key came before.
     is_repeat: bool,
-    has_named_limit: bool,
 }
 
 impl Repeats {
@@ -39,7 +35,6 @@ impl Repeats {
             highest: Bytes::new(),
             is_within_key: false,
             is_repeat: false,
-            has_named_limit: false,
         }
     }
 
@@ -63,11 +58,7 @@ impl Repeats {
             return Ok(None);
         }
         let Some(earlier) = self.seen.replace(&item.key, line) else {
-            let is_due = self.seen.is_full() && !std::mem::replace(&mut self.has_named_limit, true);
-            return Ok(is_due.then(|| {
-                let most = grouped(MAX_NAMES as u64);
-                format!("line {line}: after {most} keys, a key that comes twice may go unnoticed")
-            }));
+            return Ok(None);
         };
         self.is_repeat = true;
         let key = excerpt(&item.key);

@@ -9,7 +9,7 @@ use std::{
 };
 
 /// The number of names that are remembered. They take about 140 MB.
-pub(super) const MAX_NAMES: usize = 7_000_000;
+const MAX_NAMES: usize = 7_000_000;
 
 type Digest = [u32; 3];
 
@@ -44,7 +44,7 @@ impl Seen {
         self.index().get(&digest).copied().map(u64::from)
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.lines.len() + self.appended.len() >= MAX_NAMES
     }
 

@@ -9,14 +9,14 @@ use common::{
 };
 
 use super::{
-    excerpt,
+    excerpt, invalid,
     leases::Leases,
     record::Encodings,
     repeats::{Repeats, Rule},
     seen::Seen,
 };
 use crate::{
-    formats::{Batches, Item},
+    formats::{Batches, Item, shape::is_names_key},
     output::{Exit, Failure, Tally, shell::option},
 };
 
@@ -33,6 +33,10 @@ pub(crate) struct Target {
     pub(crate) records_names: bool,
     /// Whether the values of a nested document get no types.
     pub(crate) wants_strings: bool,
+    /// Whether text with two meanings is stored as it is typed: `--literal`.
+    pub(crate) is_literal: bool,
+    /// Whether the import goes on without what cannot arrive: `--skip-unfit`.
+    pub(crate) skips_unfit: bool,
     pub(crate) leases: Arc<Leases>,
 }
 
@@ -45,9 +49,7 @@ pub(crate) enum Event {
     Settings(Box<Settings>),
     /// Keys that fit into a transaction. No key comes twice.
     Batch(Vec<Item>),
-    /// An assumption that the user may want to correct.
-    Note(String),
-    /// A part of the source that is not imported.
+    /// A fact about the source that the user would miss.
     Warning(String),
     /// One of the cases that a warning at the end counts.
     Detail(String),
@@ -70,8 +72,8 @@ pub(crate) struct Sink<'a> {
     /// The place of the last name in each nested path.
     pub(super) paths: Seen,
     pub(super) encodings: Encodings,
-    /// Whether all keys so far begin with the prefix of the target on their own.
-    repeats_prefix: Option<bool>,
+    /// Whether a batch was passed on.
+    has_sent: bool,
     /// Returns false if the import has ended.
     send: &'a mut dyn FnMut(Event) -> bool,
 }
@@ -95,21 +97,12 @@ impl<'a> Sink<'a> {
             warnings: Tally::default(),
             paths: Seen::default(),
             encodings: Encodings::default(),
-            repeats_prefix: None,
+            has_sent: false,
             send,
         };
         let ended = read(&mut sink);
-        for line in std::mem::take(&mut sink.warnings)
-            .lines()
-            .chain(sink.encodings.doubt())
-        {
-            (sink.send)(Event::Warning(line));
-        }
-        if sink.repeats_prefix == Some(true) {
-            let prefix = excerpt(&sink.target.prefix);
-            sink.warn(format!(
-                "all names already begin with {prefix}, and --prefix adds that once more"
-            ));
+        for line in std::mem::take(&mut sink.warnings).lines() {
+            sink.warn(line);
         }
         ended.and_then(|()| sink.flush())
     }
@@ -159,10 +152,52 @@ impl<'a> Sink<'a> {
         (self.send)(Event::Settings(Box::new(settings)));
     }
 
-    /// Leaves a key out.
-    pub(super) fn skip(&mut self, key: &[u8], reason: &str) {
+    /// Lets a reader store a text that the program of the file may read in another way.
+    ///
+    /// # Errors
+    /// Without `--literal`. `remedy` says how to get the other meaning.
+    pub(super) fn keep_as_typed(
+        &self,
+        line: u64,
+        doubt: &str,
+        remedy: &str,
+    ) -> Result<(), Failure> {
+        if self.target.is_literal {
+            return Ok(());
+        }
+        Err(invalid(line, doubt).with_hint(format!(
+            "{remedy}; --literal stores the text as it is typed"
+        )))
+    }
+
+    /// Lets a reader go on without a part of its source, and warns of that. Each `kind` gets one line.
+    ///
+    /// # Errors
+    /// Without `--skip-unfit`.
+    pub(super) fn leave_behind(&mut self, kind: &str, loss: String) -> Result<(), Failure> {
+        if !self.target.skips_unfit {
+            let failure = Failure::new(Exit::ERROR, "invalid_input", loss);
+            return Err(failure.with_hint("to import only the rest, add --skip-unfit"));
+        }
+        self.warn_of(kind, loss);
+        Ok(())
+    }
+
+    /// Leaves out a key that cannot arrive.
+    ///
+    /// # Errors
+    /// Without `--skip-unfit`.
+    pub(super) fn skip(&mut self, key: &[u8], reason: &str) -> Result<(), Failure> {
+        self.leave_behind(reason, format!("cannot import {}: {reason}", excerpt(key)))?;
         (self.send)(Event::Skipped);
-        self.warn_of(reason, format!("skipped {}: {reason}", excerpt(key)));
+        Ok(())
+    }
+
+    /// Leaves out a key that the source itself no longer has. That is no loss.
+    pub(super) fn skip_gone(&mut self, key: &[u8]) {
+        (self.send)(Event::Skipped);
+        let text = format!("skipped {}: it has expired or was deleted", excerpt(key));
+        self.warn_of("gone", text);
     }
 
     /// Fails if the clients of an etcd with this revision would see the revision go back. Their watches would silently
@@ -186,7 +221,7 @@ impl<'a> Sink<'a> {
                 self.skip(
                     &item.key,
                     "an etcd namespace has no TTLs; its owner must write it again",
-                );
+                )?;
             }
             return Ok(());
         }
@@ -199,7 +234,6 @@ impl<'a> Sink<'a> {
             item.value_type = None;
         }
         if let prefix @ [_, ..] = &self.target.prefix[..] {
-            *self.repeats_prefix.get_or_insert(true) &= item.key.starts_with(prefix);
             item.key = [prefix, &item.key].concat().into();
         }
         item.list = self
@@ -209,7 +243,7 @@ impl<'a> Sink<'a> {
         if let Some(repeats) = &mut self.repeats
             && let Some(warning) = repeats.check(&mut item)?
         {
-            self.warn_of(if item.is_repeat { "repeat" } else { "limit" }, warning);
+            self.warn_of("repeat", warning);
         }
         let full = self.batches.push(item);
         full.map_or(Ok(()), |batch| self.batch(batch))
@@ -222,10 +256,35 @@ impl<'a> Sink<'a> {
     }
 
     fn batch(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
-        match batch.is_empty() || (self.send)(Event::Batch(batch)) {
+        if batch.is_empty() {
+            return Ok(());
+        }
+
+        // The first batch stands for the source, so that a refusal comes before the first write.
+        if !std::mem::replace(&mut self.has_sent, true) && !self.target.is_literal {
+            self.encodings.check()?;
+            self.check_prefix(&batch)?;
+        }
+
+        match (self.send)(Event::Batch(batch)) {
             true => Ok(()),
             false => Err(Failure::Silent(Exit::ERROR)),
         }
+    }
+
+    /// Refuses keys that had the prefix before they got it.
+    fn check_prefix(&self, batch: &[Item]) -> Result<(), Failure> {
+        let prefix = &self.target.prefix;
+        let doubled = prefix.repeat(2);
+        let is_doubled = |item: &Item| item.key.starts_with(&doubled) || is_names_key(&item.key);
+        if prefix.is_empty() || !batch.iter().all(is_doubled) {
+            return Ok(());
+        }
+        let message = format!("the names already begin with {}", excerpt(prefix));
+        Err(Failure::usage(
+            message,
+            "omit --prefix, or add --literal to get the prefix twice",
+        ))
     }
 
     pub(super) fn flat(&mut self) {
@@ -246,18 +305,6 @@ impl<'a> Sink<'a> {
         if self.remarks.replace(&text, 0).is_none() {
             self.warnings.add(kind, &text);
             (self.send)(Event::Detail(text));
-        }
-    }
-
-    /// Counts a warning that differs only in its line.
-    pub(super) fn warn_in(&mut self, line: u64, text: &str) {
-        self.warn_of(text, format!("line {line}: {text}"));
-    }
-
-    /// Passes on the first note of a kind.
-    pub(super) fn note(&mut self, kind: &str, text: String) {
-        if self.remarks.replace(kind, 0).is_none() && !self.remarks.is_full() {
-            (self.send)(Event::Note(text));
         }
     }
 }

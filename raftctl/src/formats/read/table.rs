@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
 use super::{
-    MARK, Sink, check_marks, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter,
+    Sink, check_mark, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter,
     quotes::StrictQuotes, record::lifetime, unreadable,
 };
 use crate::{
@@ -48,10 +48,7 @@ impl Header {
 
     /// Returns whether a row that is a header, as in joined files, has the same columns.
     fn is_repeated_by(&self, row: &StringRecord) -> Option<bool> {
-        let cells = || {
-            row.iter()
-                .map(|it| it.trim_start_matches(MARK).trim_matches([' ', '"']))
-        };
+        let cells = || row.iter().map(str::trim);
         let has = |name: &str| cells().any(|it| it.eq_ignore_ascii_case(name));
         let is_header =
             has("value") && has(&self.names[self.key]) && (!self.is_own || has(cell::HEADER[2]));
@@ -147,23 +144,16 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         if !is_exact && row.as_slice().trim().is_empty() {
             continue;
         }
-        if !header.is_own && row.as_slice().starts_with(MARK) && !row.as_slice().contains('"') {
-            row = row
-                .iter()
-                .map(|cell| cell.trim_start_matches(MARK))
-                .collect();
+        if !header.is_own {
+            check_mark(row.as_slice().as_bytes(), line, sink)?;
         }
         match header.is_repeated_by(&row) {
-            Some(true) => {
-                sink.warn_in(line, "skipped: it repeats the header");
-                continue;
-            }
+            Some(true) => continue,
             Some(false) => {
                 return Err(invalid(line, "another header starts here")
                     .with_hint("import each table separately"));
             }
-            None if header.is_own => {}
-            None => check_marks(row.as_slice(), line, sink),
+            None => {}
         }
         // A quote after a space does not open a quoted cell.
         if header.is_padded && row.iter().any(|cell| cell.starts_with('"')) {

@@ -2,10 +2,10 @@
 
 use std::ops::Range;
 
-use toml::de::{DeTable, DeValue, Error};
+use toml::de::{DeTable, DeValue};
 use toml_parser::{Source, lexer::TokenKind};
 
-use super::{SPLIT, Sink, invalid, join, lines, twice};
+use super::{SPLIT, Sink, invalid, join, lines};
 use crate::{
     formats::{Item, shape},
     output::Failure,
@@ -36,7 +36,11 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     let text = text.replace("\r\n", "\n");
     check_size(&text)?;
     // The parser limits the nesting.
-    let table = DeTable::parse(&text).map_err(|error| failure(&text, &error))?;
+    let table = DeTable::parse(&text).map_err(|error| {
+        let start = error.span().unwrap_or_default().start;
+        invalid(line(&text, start), error.message())
+    })?;
+
     let nodes = nodes(table.get_ref());
     let mut values: Vec<_> = nodes
         .iter()
@@ -143,43 +147,4 @@ fn key(node: &Node, nodes: &[Node], line: u64) -> Result<String, Failure> {
         Name::Key(name) => join(parent.as_deref(), name, line),
         Name::Index(index) => join(parent.as_deref(), &index.to_string(), line),
     }
-}
-
-fn failure(text: &str, error: &Error) -> Failure {
-    let span = error.span().unwrap_or_default();
-    let is_repeat = ["duplicate key", "cannot extend"]
-        .iter()
-        .any(|it| error.message().starts_with(it));
-    match is_repeat.then(|| first_use(text, span.clone())).flatten() {
-        Some((name, earlier)) => twice(&name, line(text, span.start), earlier),
-        None => invalid(line(text, span.start), error.message()),
-    }
-}
-
-/// Returns a repeated name and its first line, which the parser does not tell. With a placeholder instead of the
-/// repetition, both are in one table.
-fn first_use(text: &str, repeated: Range<usize>) -> Option<(String, u64)> {
-    let assignment = format!("{}=0", text.get(repeated.clone())?);
-    let alone = DeTable::parse(&assignment).ok()?;
-    let name = alone.get_ref().keys().next()?.get_ref();
-    let placeholder = format!("_{:x}", rand::random::<u128>());
-    // The rest might have any number of errors.
-    let end = repeated.end
-        + text[repeated.end..]
-            .find('\n')
-            .unwrap_or(text.len() - repeated.end);
-    let changed = [
-        &text[..repeated.start],
-        &placeholder,
-        &text[repeated.end..end],
-    ]
-    .concat();
-    let (table, _) = DeTable::parse_recoverable(&changed);
-    let nodes = nodes(table.get_ref());
-    let is_named = |node: &Node, wanted: &str| matches!(node.name, Name::Key(it) if it == wanted);
-    let parent = nodes.iter().find(|it| is_named(it, &placeholder))?.parent;
-    let first = nodes
-        .iter()
-        .find(|it| it.parent == parent && is_named(it, name))?;
-    Some((name.to_string(), line(&changed, first.span.start)))
 }

@@ -11,7 +11,9 @@ use std::{
 use bytes::Bytes;
 use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, options};
 
-use super::{MAX_DEPTH, SPLIT, Sink, check_choice, invalid, names::Container, too_deep, twice};
+use super::{
+    CHOOSE, MAX_DEPTH, SPLIT, Sink, check_choice, invalid, names::Container, too_deep, twice,
+};
 use crate::{
     formats::{
         Item,
@@ -78,13 +80,12 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         alias_bytes: 0,
         nodes: 0,
         is_chosen: true,
-        lost_tag: None,
     };
 
-    // Load all documents. `starts` has the line of each one that is not empty, and `roots` has the chosen ones.
-    let (mut starts, mut roots) = (Vec::new(), Vec::new());
+    // Load all documents. `count` is the number of those that are not empty, and `roots` has the chosen ones.
+    let (mut count, mut roots) = (0, Vec::new());
     loop {
-        loader.is_chosen = chosen.is_empty() || chosen.contains(&(starts.len() as u32 + 1));
+        loader.is_chosen = chosen.is_empty() || chosen.contains(&(count + 1));
         let Some((line, root)) = loader.node(0)? else {
             break;
         };
@@ -94,17 +95,10 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
             Kind::Mapping => roots.push(root),
             _ => return Err(invalid(line, "expected lines of `name: value`")),
         }
-        starts.push(line);
+        count += 1;
     }
 
-    check_choice(&starts, chosen, sink)?;
-    if let Some(line) = loader.lost_tag.filter(|_| sink.target.records_names) {
-        sink.note(
-            "tag",
-            format!("line {line}: the value is stored without its tag"),
-        );
-    }
-
+    check_choice(count as usize, chosen)?;
     if !chosen.is_empty() {
         roots = Vec::from_iter(overlay(&roots));
     }
@@ -113,9 +107,7 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         .iter()
         .try_for_each(|root| flatten(None, root, 0, sink));
     read.map_err(|failure| match failure.code() {
-        "exists" if roots.len() > 1 => failure.with_hint(
-            "choose one with --document 1, or let one override another with --document 1,2",
-        ),
+        "exists" if roots.len() > 1 => failure.with_hint(CHOOSE),
         _ => failure,
     })
 }
@@ -204,8 +196,6 @@ struct Loader<'a> {
     nodes: u64,
     /// Whether the current document is imported.
     is_chosen: bool,
-    /// The first line with a tag that an export may not restore.
-    lost_tag: Option<u64>,
 }
 
 impl Loader<'_> {
@@ -227,10 +217,6 @@ impl Loader<'_> {
             }
 
             let tag = tag_name(event.tag().filter(|_| self.is_chosen), line)?;
-            if let Some("set" | "omap" | "pairs" | "float" | "binary") = tag {
-                self.lost_tag.get_or_insert(line);
-            }
-
             break match event {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
                     return Ok(None);

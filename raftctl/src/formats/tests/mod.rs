@@ -77,6 +77,8 @@ proptest! {
         let naming = Naming { allowed: &["*".to_owned()], keeps_case: true };
         for dialect in Dialect::ALL {
             let written = write::env::write(&pairs, naming, dialect).unwrap();
+            // Such a value looks like the start of another file, and needs --literal.
+            prop_assume!(!written.content.contains("\n\u{feff}"));
             let format = Format::from_str(dialect.format(), false).unwrap();
             prop_assert_eq!(read_back(&written.content, format), kept(&pairs, &written));
         }

@@ -2,7 +2,7 @@
 
 use super::unix_lines;
 use crate::{
-    formats::read::{MARK, Sink, assignments::Assignments, invalid},
+    formats::read::{Sink, assignments::Assignments, invalid},
     output::Failure,
 };
 
@@ -10,11 +10,7 @@ pub(crate) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     let text = unix_lines(text);
     Assignments::read(sink, |assignments| {
         for (line, text) in (1..).zip(text.split('\n')) {
-            let text = text
-                .strip_suffix('\r')
-                .unwrap_or(text)
-                .trim_start_matches(MARK)
-                .trim_start();
+            let text = text.strip_suffix('\r').unwrap_or(text).trim_start();
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }

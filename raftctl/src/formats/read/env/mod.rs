@@ -8,7 +8,7 @@ pub(super) mod systemd;
 
 use std::borrow::Cow;
 
-use super::{MARK, Sink, assignments::Assignments, invalid};
+use super::{Format, Sink, assignments::Assignments, invalid};
 use crate::output::{Failure, Hint, hint};
 
 const BLANKS: [char; 2] = [' ', '\t'];
@@ -27,28 +27,27 @@ fn other_rules() -> Hint {
     ]
 }
 
-pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
+/// Reads the format `env`, or `dotenv`, in which a value without quotes has no syntax but variables.
+pub(super) fn read(text: &str, format: Format, sink: &mut Sink) -> Result<(), Failure> {
     let text = unix_lines(text);
     Assignments::read(sink, |assignments| {
         let (mut rest, mut line) = (&*text, 1);
         let mut escapes_quotes = false;
         while !rest.is_empty() {
-            rest = rest.trim_start_matches(MARK);
             let (first, mut after) = split_line(rest);
             if !first.trim().is_empty() && !first.trim_start().starts_with('#') {
                 let (name, value);
                 (name, value, after) = assignment(rest, &mut escapes_quotes)
                     .map_err(|message| invalid(line, message).with_hint(other_rules()))?;
+
+                let sink = &assignments.sink;
                 if value.has_variable {
-                    assignments
-                        .sink
-                        .warn_in(line, "`$` is kept as typed, and not expanded");
+                    let remedy = "write its value there, or put a plain `$` between single quotes";
+                    sink.keep_as_typed(line, "the import cannot expand a variable", remedy)?;
                 }
-                if value.has_shell_syntax {
-                    assignments.sink.warn_in(
-                        line,
-                        "the value is kept as typed; a shell would read it differently",
-                    );
+                if value.has_shell_syntax && format == Format::Env {
+                    let doubt = "a shell and a dotenv library read this value differently";
+                    sink.keep_as_typed(line, doubt, "put the whole value in quotes")?;
                 }
                 assignments.set(line, name, value.text)?;
             }
@@ -76,7 +75,7 @@ struct Value {
     text: String,
     /// Whether a shell would expand a part of it.
     has_variable: bool,
-    /// Whether it is not quoted, and has quotes, backslashes or another assignment inside.
+    /// Whether it is not quoted, and may be written for a shell.
     has_shell_syntax: bool,
 }
 
@@ -143,10 +142,19 @@ fn unquoted(line: &str) -> Result<Value, &'static str> {
     }
     Ok(Value {
         has_variable: text.split('$').skip(1).any(starts_variable),
-        has_shell_syntax: text.contains(['\'', '"', '\\'])
-            || text.split(BLANKS).skip(1).any(is_assignment),
+        has_shell_syntax: has_shell_syntax(text),
         text: text.to_owned(),
     })
+}
+
+/// Whether a value has a quoted part, an escape or another assignment. JSON, `it's` and `C:\dir` make no sense for a
+/// shell, so they have only one meaning.
+fn has_shell_syntax(text: &str) -> bool {
+    let has_quotes = text.matches('"').count() > 1 || text.matches('\'').count() > 1;
+    let mut escaped = text.split('\\').skip(1);
+    let has_escape = escaped.any(|rest| !rest.starts_with(char::is_alphanumeric));
+    let has_assignment = text.split(BLANKS).skip(1).any(is_assignment);
+    !text.starts_with(['{', '[']) && (has_quotes || has_escape || has_assignment)
 }
 
 fn is_assignment(word: &str) -> bool {

@@ -15,21 +15,22 @@ pub(crate) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
         while !rest.is_empty() {
             let (first, mut after) = lines::split(rest);
             let start = first.trim_start_matches(BLANKS);
-            let mut warn = |text| assignments.sink.warn_in(line, text);
-            if start.starts_with(['#', ';']) {
-                if start.ends_with('\\') {
-                    warn("the comment ends here; before version 254, systemd continued it");
-                }
-            } else if let Some((name, _)) = first.split_once('=') {
+            let is_content = !start.is_empty() && !start.starts_with(['#', ';']);
+            let mut assignment = None;
+            if is_content && let Some((name, _)) = first.split_once('=') {
                 let (value, end) =
-                    value(&rest[name.len() + 1..]).map_err(|it| invalid(line, it))?;
+                    value(&rest[name.len() + 1..]).map_err(|message| invalid(line, message))?;
                 after = lines::split(end).1;
-                match name.trim_matches(BLANKS) {
-                    name if is_variable(name) => assignments.set(line, name, value)?,
-                    _ => warn("skipped, as in systemd: this is not the name of a variable"),
+                assignment = Some((name.trim_matches(BLANKS), value));
+            }
+
+            match assignment {
+                Some((name, value)) if is_variable(name) => assignments.set(line, name, value)?,
+                _ if is_content => {
+                    let loss = format!("line {line} is not NAME=value, so systemd ignores it");
+                    assignments.sink.leave_behind("line", loss)?;
                 }
-            } else if !start.is_empty() {
-                warn("skipped, as in systemd: `=` is missing");
+                _ => {}
             }
             line += lines::ends(&rest[..rest.len() - after.len()]);
             rest = after;

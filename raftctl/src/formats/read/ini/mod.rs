@@ -36,12 +36,6 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
 
         if let Some(header) = text.strip_prefix('[') {
             let name = section_name(header).map_err(|message| invalid(line, message))?;
-            if name == "DEFAULT" && matches!(dialect, Dialect::Common | Dialect::Python) {
-                sink.warn_in(
-                    line,
-                    "the keys of DEFAULT are not copied into other sections",
-                );
-            }
             section = Some(name);
             continue;
         }
@@ -58,8 +52,8 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
             }
         };
 
-        // Read the value by the rules of the dialect. `typed` keeps its spelling in the file.
-        let (depth, typed) = (indent(whole), value);
+        // Read the value by the rules of the dialect.
+        let depth = indent(whole);
         let mut key = join(section, name, line)?;
         let value = match dialect {
             Dialect::Common => {
@@ -90,16 +84,9 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
             Dialect::Mysql => mysql::value(value),
         };
 
-        // The file may belong to none of the dialects, so warn if the value keeps a part that many programs would
-        // remove.
-        if let Some(what) = foreign(typed).filter(|_| value.starts_with(typed)) {
-            sink.warn_of(
-                what,
-                format!("line {line}: {what} is kept as a part of the value"),
-            );
-        }
         if value.contains("${") || value.contains("%(") {
-            sink.warn_in(line, "a reference is kept as typed, and not expanded");
+            let doubt = "the import cannot expand a reference";
+            sink.keep_as_typed(line, doubt, "write its value there")?;
         }
 
         sink.item(Item::new(line, key, value))?;
@@ -176,24 +163,9 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
     ))
 }
 
-fn has_after_blank(value: &str, sign: char) -> bool {
-    value
-        .match_indices(sign)
-        .any(|(at, _)| value[..at].ends_with(BLANKS))
-}
-
-/// Returns a part of a value that many programs would remove.
-fn foreign(value: &str) -> Option<&'static str> {
-    if has_after_blank(value, '#') || has_after_blank(value, ';') {
-        Some("what looks like a comment")
-    } else {
-        value.ends_with('\\').then_some("the backslash at its end")
-    }
-}
-
 /// Returns what programs read differently in a value.
 fn agreed(value: &str) -> Result<(), &'static str> {
-    let has_hash = has_after_blank(value, '#') || value.starts_with("# ");
+    let has_hash = value.contains(" #") || value.contains("\t#") || value.starts_with("# ");
     if value.contains('"') || value.starts_with('\'') {
         Err("whether quotes belong to the value")
     } else if value.contains(';') || has_hash {

@@ -9,7 +9,7 @@ use redis::{Connection, RedisResult, Value, pipe};
 
 use crate::{
     formats::read::Sink,
-    output::text::counted,
+    output::{Failure, text::counted},
     redis_server::{evicted, info},
 };
 
@@ -65,15 +65,17 @@ impl Eviction {
         Ok(portions)
     }
 
-    /// Warns if the server has evicted keys since the import began.
-    pub(super) fn warn(&self, redis: &mut Connection, sink: &mut Sink) {
+    /// Checks that the server has evicted no key since the import began.
+    pub(super) fn check(&self, redis: &mut Connection, sink: &mut Sink) -> Result<(), Failure> {
         let counts = evicted(redis).zip(self.before);
-        if let Some(count @ 1..) = counts.map(|(now, before)| now.saturating_sub(before)) {
-            sink.warn(format!(
-                "Redis has evicted {} while it was read, so the import may lack some; raise its maxmemory first",
-                counted(count, "key")
-            ));
-        }
+        let Some(count @ 1..) = counts.map(|(now, before)| now.saturating_sub(before)) else {
+            return Ok(());
+        };
+        let loss = format!(
+            "Redis has evicted {} while it was read, so the import may lack some; raise its maxmemory first",
+            counted(count, "key")
+        );
+        sink.leave_behind("eviction", loss)
     }
 }
 

@@ -1,6 +1,6 @@
 //! A running Redis. Its keys are read with their TTLs, and nothing is written to it.
 //!
-//! Each key of the scan arrives, or is counted as skipped. A warning names whatever a key loses. The copy is not a
+//! Each key of the scan arrives whole, or the import fails, unless the user lets it skip such keys. The copy is not a
 //! snapshot: `SCAN` may miss keys that are added while it runs.
 
 mod collection;
@@ -18,41 +18,39 @@ use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, p
 use self::{
     collection::{MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_short},
     eviction::Eviction,
-    field_ttls::FieldTtls,
 };
 use super::{Sink, excerpt, seen::Seen};
 use crate::{
     formats::{Item, collection::Parts},
     output::Failure,
-    redis_server::Server,
+    redis_server::{Server, info},
 };
 
 /// The number of keys that a request asks for.
 const PAGE: usize = 200;
 
-/// The size of the elements that one command reads at any member, with this much more for each. See the page on limits.
-const READABLE_BYTES: u64 = 32 << 20;
-const ELEMENT_OVERHEAD: u64 = 96;
-
-/// The reason for a key that is gone when its content is read.
-const GONE: &str = "it has expired or changed during the import";
+const FIELD_TTLS: &str = "some of its fields expire, and raftnode has no TTLs for fields";
 
 /// Reads all keys. A dry run also tells which commands of the server's clients raftnode lacks.
 ///
 /// # Errors
-/// If the server cannot be reached or rejects a command.
+/// If the server cannot be reached, rejects a command, or is not up to date, or if a key cannot arrive.
 pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result<(), Failure> {
     let failure = |error| server.failure("read", &error);
     let mut redis = server.connect().map_err(failure)?;
+    let fields = info(&mut redis, "default");
+    survey::check_state(&fields)?;
+
     // A wrong address or password must not cause the remarks below.
     cmd("SCAN").arg(0).exec(&mut redis).map_err(failure)?;
     if is_dry_run {
         commands::report(&mut redis, sink);
     }
-    survey::warn_of_the_rest(&mut redis, server.database(), sink);
+    survey::check_the_rest(&mut redis, server, &fields, sink)?;
+
     let mut reader = Reader {
         eviction: Eviction::of(&mut redis),
-        field_ttls: FieldTtls::new(&mut redis),
+        has_field_ttls: field_ttls::are_possible(&mut redis),
         redis,
         sink,
         number: 0,
@@ -60,7 +58,11 @@ pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result
     reader.scan().map_err(|stop| match stop {
         Stop::Redis(error) => failure(error),
         Stop::Import(failure) => failure,
-    })
+    })?;
+
+    // A replica may have lost its primary during the scan.
+    survey::check_state(&info(&mut reader.redis, "default"))?;
+    reader.eviction.check(&mut reader.redis, reader.sink)
 }
 
 /// Why reading ends early.
@@ -76,7 +78,8 @@ struct Reader<'a, 's> {
     redis: Connection,
     sink: &'a mut Sink<'s>,
     eviction: Eviction,
-    field_ttls: FieldTtls,
+    /// Whether the fields of a hash can expire in this server.
+    has_field_ttls: bool,
     /// The number of keys that were passed on.
     number: u64,
 }
@@ -92,44 +95,34 @@ impl Reader<'_, '_> {
             keys.retain(|key| seen.replace(key, 0).is_none());
             let fetched = fetch(&mut self.redis, &keys, &self.eviction)?;
             let read_at = Instant::now();
-            let hashes = keys
-                .iter()
-                .zip(&fetched)
-                .filter_map(|(key, it)| match &it.0 {
-                    Ok(Content::Short(CollectionKind::Hash, all)) => Some((&key[..], &all[..])),
-                    _ => None,
-                });
-            self.field_ttls.check(&mut self.redis, hashes, self.sink)?;
+
+            let contents = keys.iter().zip(&fetched);
+            let hashes = contents.filter_map(|(key, (content, _))| match content {
+                Content::Short(CollectionKind::Hash, all) => Some((&key[..], &all[..])),
+                _ => None,
+            });
+            let expiring =
+                field_ttls::find(&mut self.redis, hashes.filter(|_| self.has_field_ttls))?;
+
             for (key, fetched) in keys.into_iter().zip(fetched) {
-                self.key(key, fetched, read_at)?;
+                if key.is_empty() {
+                    self.sink.skip(&key, "a key needs a name")?;
+                } else if expiring.contains(&key) {
+                    self.sink.skip(&key, FIELD_TTLS)?;
+                } else {
+                    self.key(key, fetched, read_at)?;
+                }
             }
             cursor = next;
             if cursor == 0 {
-                self.eviction.warn(&mut self.redis, self.sink);
                 return Ok(());
             }
         }
     }
 
     fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched, read_at: Instant) -> Result<(), Stop> {
-        let content = match content {
-            _ if key.is_empty() => Err("a key needs a name".to_owned()),
-            _ if ttl == 0 || ttl < -1 => Err(GONE.to_owned()),
-            content => content,
-        };
-        let content = match content {
-            Ok(content) => content,
-            Err(reason) => {
-                self.sink.skip(&key, &reason);
-                return Ok(());
-            }
-        };
+        // A longer TTL than the limit means "for ever". It is shortened, as that of a SET would be.
         let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
-        if ttl.is_some_and(|ttl| ttl > MAX_TTL) {
-            let key = excerpt(&key);
-            let text = format!("the TTL of key {key} is shortened to the limit of ten years");
-            self.sink.warn_of("long TTL", text);
-        }
         self.number += 1;
         let item = Item {
             lifetime: ttl.map_or(Lifetime::Forever, |ttl| Lifetime::Ttl(ttl.min(MAX_TTL))),
@@ -141,6 +134,14 @@ impl Reader<'_, '_> {
             Content::Short(CollectionKind::Hash, fields) => self.hash(item, fields),
             Content::Short(kind, elements) => self.whole(item, kind, elements),
             Content::Collection(kind) => self.collection(item, kind),
+            Content::Foreign(kind) => {
+                let reason = format!("raftnode lacks its type, {}", excerpt(kind));
+                Ok(self.sink.skip(&item.key, &reason)?)
+            }
+            Content::Gone => {
+                self.sink.skip_gone(&item.key);
+                Ok(())
+            }
         }
     }
 
@@ -194,52 +195,48 @@ impl Reader<'_, '_> {
                 // Before the items, so that no group is ahead of them.
                 Some((id, true)) => (last_id, groups) = (id, groups::read(&mut self.redis, &key)?),
                 Some((id, false)) => last_id = id,
+                None if self.is_gone(&key)? => return Ok(()),
                 None => {
-                    let key = excerpt(&key);
-                    let text = format!(
-                        "stream {key} loses its last id and any consumer groups, because XINFO has failed"
-                    );
-                    self.sink.warn_of("groups", text);
+                    return Ok(self.sink.skip(
+                        &key,
+                        "XINFO has failed to read its last id and consumer groups",
+                    )?);
                 }
             }
         }
+
+        // A hash may fit into a value, so hold back its first fields.
         let mut pages = Pages::new(&key, kind, self.eviction.max_reply_bytes());
-        let (mut first, mut bytes) = (Vec::new(), 0);
-        while kind == CollectionKind::Hash && bytes <= MAX_JSON_BYTES {
-            let Some(page) = self.next_page(&mut pages)? else {
-                return match self.is_gone(&key)? {
-                    true => Ok(()),
-                    false => self.hash(item, first),
-                };
-            };
+        let mut parts = Parts::new(item.clone(), kind, last_id);
+        let (mut held, mut bytes) = (Vec::new(), 0);
+        let is_hash = kind == CollectionKind::Hash;
+        while let Some(page) = pages.read(&mut self.redis)? {
+            if is_hash
+                && self.has_field_ttls
+                && !field_ttls::find(&mut self.redis, [(&key[..], &page[..])])?.is_empty()
+            {
+                return Ok(self.sink.skip(&key, FIELD_TTLS)?);
+            }
+
             let length = |field: &Element| match field {
                 Element::Field(name, value) => name.len() + value.len(),
                 _ => 0,
             };
             bytes += page.iter().map(length).sum::<usize>();
-            first.extend(page);
-        }
-        let mut parts = Parts::new(item, kind, last_id);
-        let (mut page, mut reply_bytes) = (Some(first), 0);
-        while let Some(elements) = page {
-            for element in elements {
-                reply_bytes += element.size() + ELEMENT_OVERHEAD;
-                parts.push(line, element, self.sink)?;
+            held.extend(page);
+            if !is_hash || bytes > MAX_JSON_BYTES {
+                for element in held.drain(..) {
+                    parts.push(line, element, self.sink)?;
+                }
             }
-            page = self.next_page(&mut pages)?;
         }
 
         // Without its last part, the writer drops the earlier ones.
         if self.is_gone(&key)? {
             return Ok(());
         }
-
-        if reply_bytes > READABLE_BYTES {
-            let text = format!(
-                "key {} has more than 32 MiB, which a small member does not return at once; a program must read it in parts",
-                excerpt(&key)
-            );
-            self.sink.warn_of("large", text);
+        if is_hash && bytes <= MAX_JSON_BYTES {
+            return self.hash(item, held);
         }
 
         for row in groups {
@@ -253,27 +250,15 @@ impl Reader<'_, '_> {
         let kind: String = cmd("TYPE").arg(key).query(&mut self.redis)?;
         let is_gone = kind == "none";
         if is_gone {
-            self.sink.skip(
-                key,
-                "it has expired, or was evicted or deleted, while it was read",
-            );
+            self.sink.skip_gone(key);
         }
         Ok(is_gone)
-    }
-
-    fn next_page(&mut self, pages: &mut Pages) -> RedisResult<Option<Vec<Element>>> {
-        let page = pages.read(&mut self.redis)?;
-        if pages.kind == CollectionKind::Hash {
-            let fields = page.as_deref().map(|fields| (pages.key, fields));
-            self.field_ttls.check(&mut self.redis, fields, self.sink)?;
-        }
-        Ok(page)
     }
 
     fn finish(&mut self, key: &[u8], parts: Parts) -> Result<(), Stop> {
         match parts.into_last() {
             Some(last) => self.sink.item(last)?,
-            None => self.sink.skip(key, GONE),
+            None => self.sink.skip_gone(key),
         }
         Ok(())
     }
@@ -286,10 +271,14 @@ enum Content {
     Short(CollectionKind, Vec<Element>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
+    /// The name of a type that a module has added.
+    Foreign(String),
+    /// The key has expired or was deleted since the scan found it.
+    Gone,
 }
 
-/// The content of a key or the reason to skip it, and the reply to `PTTL`.
-type Fetched = (Result<Content, String>, i64);
+/// The content of a key, and the reply to `PTTL`.
+type Fetched = (Content, i64);
 
 fn fetch(
     connection: &mut Connection,
@@ -339,19 +328,17 @@ fn fetch_contents(
     let mut fetched = Vec::new();
     for kind in types {
         let reply = replies.next().unwrap_or(Value::Nil);
-        let ttl = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
+        let ttl: i64 = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
         let value = match (kind.as_str(), reply) {
-            ("string", Value::BulkString(value)) => Ok(Content::String(value)),
-            ("string" | "none", _) => Err(GONE.to_owned()),
+            _ if ttl == 0 || ttl < -1 => Content::Gone,
+            ("string", Value::BulkString(value)) => Content::String(value),
+            ("string" | "none", _) => Content::Gone,
             (_, reply) => match CollectionKind::from_name(kind) {
-                Some(kind) => Ok(match whole_short(reply, kind) {
+                Some(kind) => match whole_short(reply, kind) {
                     Some(elements) => Content::Short(kind, elements),
                     None => Content::Collection(kind),
-                }),
-                None => Err(format!(
-                    "raftnode cannot import its type, {}",
-                    excerpt(kind)
-                )),
+                },
+                None => Content::Foreign(kind.clone()),
             },
         };
         fetched.push((value, ttl));

@@ -12,11 +12,11 @@ fn each_kind_of_env_file_has_its_rules() {
     ] {
         assert_eq!(read_as(format, text).pairs(), pairs);
     }
-    let systemd = read_as(
-        Format::Systemd,
-        "; c\nA=1 \\\n 2\\ \nexport B=1\nC='a' \"b\"c'd'",
+    refuses(
+        read_as(Format::Systemd, "; c\nexport B=1"),
+        "line 2 is not NAME=value",
     );
-    assert!(systemd.warnings[0].starts_with("line 4: skipped"));
+    let systemd = read_as(Format::Systemd, "; c\nA=1 \\\n 2\\ \nC='a' \"b\"c'd'");
     assert_eq!(systemd.pairs(), ["A=1  2 ", "C=abc'd'"]);
     refuses(
         read_as(Format::Docker, "A=1\nHOME\n"),
@@ -44,8 +44,6 @@ fn foreign_syntax_in_an_env_file_is_reported() {
     ] {
         refuses(read_as(Format::Env, &format!("A=1\n{line}\n")), "line 2: ");
     }
-    let warnings = read("A='$X'\nB=\"\\$X 5$\"\nC=${X}\nD=\"$(id)\"\n").warnings;
-    assert!(warnings[0].starts_with("line 3") && warnings[0].contains("(2 of this kind"));
 }
 
 #[test]
@@ -53,11 +51,7 @@ fn properties_are_read_as_java_reads_them() {
     let text = "# C:\\users\\\n! c\na.b = x\\:y #1 \nc:\\u00fc\\ud83d\\ude00\r\nd\\ e  = = 1,\\\r  #2\\\\\nf\ng h\\";
     let pairs = read_as(Format::Properties, text).pairs();
     assert_eq!(pairs, ["a.b=x:y #1 ", "c=ü😀", "d e== 1,#2\\", "f=", "g=h"]);
-    let quoted = read_as(Format::Properties, "a=\"x\"");
-    assert!(quoted.warnings[0].starts_with("line 1: the quotes"));
-    assert_eq!(quoted.pairs(), ["a=\"x\""]);
     let latin = Outcome::of(&b"\na=\xfc"[..], "a.properties", None, 9);
-    assert!(latin.warnings[0].starts_with("line 2: not UTF-8"));
     assert_eq!(latin.pairs(), ["a=ü"]);
     refuses(
         read_as(Format::Properties, "\na=C:\\users"),
@@ -121,25 +115,42 @@ fn a_dialect_of_ini_decides_the_rest() {
 }
 
 #[test]
-fn a_chosen_format_warns_of_the_syntax_of_others() {
+fn text_with_two_meanings_needs_the_option() {
     for (format, line) in [
-        (Format::IniPython, "b = 1 ; c"),
-        (Format::IniPhp, "b = 1 # c"),
-        (Format::IniPhp, "b = x \\"),
-        (Format::Properties, "server {"),
+        (Format::Env, "b=${X}/y"),
+        (Format::Dotenv, "b=\"$(id)\""),
         (Format::Env, "b=a\\ b"),
+        (Format::Env, "b=--name='x y'"),
         (Format::Env, "b=1; c=2"),
+        (Format::Properties, "b=\"x\""),
+        (Format::Properties, "server {"),
+        (Format::IniPython, "b = %(a)s"),
     ] {
-        let warnings = read_as(format, &format!("a=-x -Dy=z\n{line}\n")).warnings;
-        assert!(
-            matches!(&warnings[..], [only] if only.starts_with("line 2")),
-            "{line}: {warnings:?}"
-        );
+        let text = format!("a=1\n{line}\n");
+        refuses(read_as(format, &text), "line 2: ");
+
+        let target = Target {
+            is_literal: true,
+            ..Target::default()
+        };
+        let options = Options {
+            format: Some(format),
+            ..Options::default()
+        };
+        let literal = Outcome::at(target, text.as_bytes(), &options, 9);
+        assert_eq!(literal.pairs().len(), 2, "{line}");
     }
-    assert_eq!(
-        read_as(Format::IniPhp, "a = \"x # y\" ; z").warnings,
-        [""; 0]
-    );
+}
+
+#[test]
+fn an_ordinary_value_needs_no_option() {
+    for value in ["-x -Dy=z", "it's", r"C:\dir", r#"{"a":"b"}"#, "5$"] {
+        let pair = format!("A={value}");
+        assert_eq!(read_as(Format::Env, &pair).pairs(), [pair]);
+    }
+    let plain = read("A='$X'\nB=\"\\$X\"\n");
+    assert_eq!(plain.pairs(), ["A=$X", "B=$X"]);
+    assert_eq!(read_as(Format::Dotenv, "A=a\\ b").pairs(), ["A=a\\ b"]);
 }
 
 #[test]

@@ -30,6 +30,10 @@ impl Outcome {
     }
 
     pub(crate) fn with(input: impl Read, options: &Options, limit: usize) -> Self {
+        Self::at(Target::default(), input, options, limit)
+    }
+
+    fn at(target: Target, input: impl Read, options: &Options, limit: usize) -> Self {
         let (mut batches, mut warnings) = (Vec::new(), Vec::new());
         let mut send = |event| {
             match event {
@@ -39,7 +43,10 @@ impl Outcome {
             }
             true
         };
-        let ended = Sink::run(limit, &mut send, |sink| stream(input, options, sink));
+        let ended = Sink::run(limit, &mut send, |sink| {
+            sink.target = target;
+            stream(input, options, sink)
+        });
         Self {
             batches,
             warnings,
@@ -95,8 +102,8 @@ fn values_stay_as_typed() {
     let cases: [(&str, &[&str]); 9] = [
         ("A=1\nB=2\nA=3\n", &["B=2", "A=3"]),
         (
-            "A='it'\\''s\r\n$HOME'\nB=\"\\\"x\\n\"\nC=a#$B\nD=\n",
-            &["A=it's\r\n$HOME", "B=\"x\n", "C=a#$B", "D="],
+            "A='it'\\''s\r\n$HOME'\nB=\"\\\"x\\n\"\nC=a#5$\nD=\n",
+            &["A=it's\r\n$HOME", "B=\"x\n", "C=a#5$", "D="],
         ),
         ("A='1\r\n2'\r\n", &["A=1\n2"]),
         (
@@ -129,8 +136,15 @@ fn the_option_overrides_the_content_and_lines_override_the_name() {
     let pairs = |format| Outcome::of(&text[..], "keys.yaml", format, 9).pairs();
     assert_eq!(pairs(None), ["a=b"]);
     assert_eq!(pairs(Some(Format::Json)), ["key=a", "value=b"]);
-    let doubtful = Outcome::of(&text[..], "keys.json", None, 9);
-    assert!(doubtful.warnings[0].starts_with("line 1 is read as a record"));
+    let as_json = |text: &[u8]| Outcome::of(text, "keys.json", None, 9);
+    refuses(
+        as_json(text),
+        "line 1: this is a record, but also a document",
+    );
+    let two = [&text[..], br#"{"key":"c","value":"d"}"#].join(&b'\n');
+    assert_eq!(as_json(&two).pairs(), ["a=b", "c=d"]);
+    let array = Outcome::of(&br#"[{"key":"a","value":"b"}]"#[..], "keys.jsonl", None, 9);
+    assert_eq!(array.pairs(), ["a=b"]);
     let flagged = br#"[{"key":"a","value":"test","flags":0}]"#;
     assert_eq!(
         Outcome::of(&flagged[..], "", Some(Format::Json), 9).pairs(),
@@ -208,16 +222,11 @@ fn an_invalid_document_names_line_and_cause_and_yields_nothing() {
 }
 
 #[test]
-fn joined_files_lose_their_byte_order_marks() {
+fn a_byte_order_mark_of_a_joined_file_becomes_no_part_of_a_key() {
     for (format, first, second) in [
-        (Format::Env, "a=1", "# b\nb=2"),
-        (Format::Docker, "a=1", "b=2"),
-        (Format::Systemd, "a=1", "b=2"),
-        (Format::Properties, "a=1", "b=2"),
-        (Format::Ini, "a=1", "b=2"),
-        (Format::Toml, "a=1", "b=2"),
+        (Format::Env, "a=1", "b=2"),
         (Format::Yaml, "a: 1", "b: 2"),
-        (Format::Csv, "key,value\na,1", "\"key\",value\nb,2"),
+        (Format::Csv, "key,value", "key,value\nb,2"),
         (
             Format::Jsonl,
             r#"{"key":"a","value":1}"#,
@@ -225,42 +234,97 @@ fn joined_files_lose_their_byte_order_marks() {
         ),
     ] {
         let joined = read_as(format, &format!("{MARK}{first}\r\n{MARK}{second}\r\n"));
-        assert_eq!(joined.pairs(), ["a=1", "b=2"], "{format}");
-        let glued = read_as(format, &format!("{first}{MARK}{second}"));
-        assert!(
-            glued.ended.is_err() || !glued.warnings.is_empty(),
-            "{format}"
-        );
+        refuses(joined, "line 2: a byte order mark");
+    }
+    assert_eq!(
+        read("key,value\na,1\nkey,value\nb,2").pairs(),
+        ["a=1", "b=2"]
+    );
+}
+
+#[test]
+fn records_without_the_optional_fields_of_their_tool_are_refused() {
+    for text in [
+        r#"[{"key":"a","value":"ZGIubG9jYWw="}]"#,
+        r#"[{"key":"a","flags":0,"value":"MDA3"},{"key":"b","value":"bm8="}]"#,
+        r#"[{"key":"L2E=","value":"/w=="}]"#,
+    ] {
+        refuses(read(text), "line 1: the values look like base64");
+    }
+    refuses(
+        read(r#"{"kvs":[{"key":"YS9i","value":"MDA3"}]}"#),
+        "may have the keys of etcd",
+    );
+
+    for text in [
+        r#"[{"key":"city","value":"Bonn"}]"#,
+        r#"[{"key":"a","value":"bm8="},{"key":"b","value":"true"}]"#,
+    ] {
+        assert_eq!(read(text).ended, Ok(()), "{text}");
     }
 }
 
 #[test]
-fn records_without_the_optional_fields_of_their_tool_get_a_warning() {
-    for (text, advice) in [
-        (r#"[{"key":"a","value":"MDA3"}]"#, "--format consul"),
-        (
-            r#"[{"key":"a","flags":0,"value":"MDA3"},{"key":"b","value":"bm8="}]"#,
-            "--format consul",
-        ),
-        (r#"[{"key":"YS9i","value":"MDA3"}]"#, "--format etcd"),
-        (
-            r#"{"kvs":[{"key":"YS9i","value":"MDA3"}]}"#,
-            "--format etcd",
-        ),
-    ] {
-        assert!(read(text).warnings.concat().contains(advice), "{text}");
-    }
-    assert_eq!(read(r#"[{"key":"a","value":"true"}]"#).warnings, [""; 0]);
+fn no_key_of_etcd_loses_its_lease() {
+    let dump = r#"{"kvs":[{"key":"YQ==","mod_revision":2,"lease":7},{"key":"Yg==","mod_revision":3,"lease":8}]}"#;
+    let import = |leases: &[(i64, u64)], skips_unfit| {
+        let leases = leases
+            .iter()
+            .map(|(id, seconds)| (*id, Duration::from_secs(*seconds)));
+        let target = Target {
+            leases: leases.collect::<leases::Leases>().into(),
+            skips_unfit,
+            ..Target::default()
+        };
+        Outcome::at(target, dump.as_bytes(), &Options::default(), 9)
+    };
+
+    refuses(import(&[], false), "\"a\": it has a lease");
+    refuses(import(&[(7, 60)], false), "\"b\": it has a lease");
+    assert_eq!(import(&[(7, 60)], true).pairs(), ["a="]);
+    refuses(
+        read(r#"{"key":"a","value":"1","lease":7}"#),
+        "it has a lease",
+    );
+
+    // A lease that has expired takes its key along.
+    let known = import(&[(7, 60), (8, 0)], false);
+    assert_eq!(
+        known.batches[0][0].lifetime,
+        Lifetime::Ttl(Duration::from_secs(60))
+    );
+    assert_eq!(known.pairs(), ["a="]);
+}
+
+#[test]
+fn a_part_of_etcd_is_refused() {
+    let part = r#"{"header":{"cluster_id":1},"kvs":[{"key":"YQ=="}],"more":true,"count":2}"#;
+    refuses(read(part), "etcd has more keys");
+}
+
+#[test]
+fn a_prefix_comes_twice_only_on_request() {
+    let import = |text: &str, is_literal| {
+        let target = Target {
+            prefix: "app/".into(),
+            is_literal,
+            ..Target::default()
+        };
+        Outcome::at(target, text.as_bytes(), &Options::default(), 9)
+    };
+    refuses(import("app: {a: 1}", false), "already begin with");
+    assert_eq!(import("app: {a: 1}", true).pairs(), ["app/app/a=1"]);
+    assert_eq!(
+        import("app: {a: 1}\nb: 2", false).pairs(),
+        ["app/app/a=1", "app/b=2"]
+    );
 }
 
 #[test]
 fn each_kind_of_warning_has_one_line() {
-    let text = String::from_iter((0..300).map(|it| format!("A{it}=$HOME\n"))) + "A0=1";
-    let expected = [
-        "line 1: `$` is kept as typed, and not expanded (300 of this kind; --verbose lists them)",
-        "line 301 replaces the value of line 1 for key \"A0\"",
-    ];
-    assert_eq!(read(&text).warnings, expected);
+    let expected =
+        "line 2 replaces the value of line 1 for key \"A\" (2 of this kind; --verbose lists them)";
+    assert_eq!(read("A=1\nA=2\nA=3").warnings, [expected]);
 }
 
 #[test]

@@ -62,13 +62,14 @@ fn the_rule_of_a_format_comes_first() {
         (Format::Json, "{\"z\": {\n\"a\": 1,\n\n\"a\": [2]}}"),
         (Format::Yaml, "z:\n  a:\n    x: 1\n  a: 2\n"),
         (Format::Yaml, "z:\n  <<: {a: 1}\n\n  <<: {a: 2}\n"),
-        (Format::Toml, "[z]\na = 1\n\n\"a\" = 2\n"),
-        (Format::Toml, "z.a = 0\n[a]\nx = 1\n[a]\n"),
-        (Format::Toml, "\na = 1\n\na.b = 2\n"),
     ] {
         let outcome = with(text, format, Rule::KeepLast, &[]);
         refuses(outcome, "line 4: the name \"a\" is also in line 2");
     }
+    refuses(
+        with("a = 1\na = 2\n", Format::Toml, Rule::KeepLast, &[]),
+        "line 2: duplicate key",
+    );
     refuses(
         read("T\nkey,value,Value\na,1,2\n"),
         "line 2: the column `value` comes twice",
@@ -99,12 +100,17 @@ fn documents_can_be_chosen() {
 }
 
 #[test]
-fn without_a_choice_the_documents_are_listed() {
-    let all = |text| with(text, Format::Yaml, Rule::Refuse, &[]);
-    let listed = "all 2 documents are read; --document chooses among 1 (line 1), 2 (line 3)";
-    assert_eq!(all("a: 1\n---\nb: 2\n").warnings, [listed]);
-    refuses(
-        all("a: 1\n---\na: 2\n"),
-        "line 3: key \"a\" is also in line 1",
-    );
+fn without_a_choice_no_document_overrides_another() {
+    for (format, separator) in [(Format::Yaml, "---"), (Format::Properties, "#---")] {
+        let all = |second| {
+            with(
+                &format!("a: 1\n{separator}\n{second}\n"),
+                format,
+                Rule::Refuse,
+                &[],
+            )
+        };
+        assert_eq!(all("b: 2").pairs(), ["a=1", "b=2"]);
+        refuses(all("a: 2"), "\"a\" is also in line 1");
+    }
 }
