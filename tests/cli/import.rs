@@ -140,13 +140,12 @@ async fn a_large_replacement_shows_a_concurrent_write_before_it_replaces_it() {
         }
         let mut terminal = Terminal::raftctl(cluster.address(0), &arguments);
         terminal.expect("Continue?");
-        for key in ["added", "changed", "deleted"] {
+        for key in ["added", "changed", "deleted", "extra"] {
             direct.put(namespace, key, "theirs").await.expect("put");
         }
         terminal.press("y");
         if !is_guarded {
-            terminal.expect("theirs");
-            terminal.expect("Continue?");
+            terminal.expect("2 keys that the source lacks. Continue?");
             terminal.press("y");
         }
 
@@ -159,11 +158,12 @@ async fn a_large_replacement_shows_a_concurrent_write_before_it_replaces_it() {
                 "added=theirs",
                 "changed=theirs",
                 "deleted=theirs",
+                "extra=theirs",
                 "other=old",
             ];
             assert_eq!(stored[300..], theirs);
         } else {
-            assert_eq!(code, 0, "{shown}");
+            assert!(code == 0 && shown.contains("theirs"), "{shown}");
             assert_eq!(stored[300..], ["added=new", "changed=new", "other=new"]);
         }
     }
@@ -182,10 +182,11 @@ async fn a_replacement_deletes_a_key_that_appears_while_it_asks() {
         &["import", "default", path, "--replace"],
     );
     terminal.expect("Continue?");
-    direct.put("default", "late", "1").await.expect("put");
+    for key in ["late", "later"] {
+        direct.put("default", key, "1").await.expect("put");
+    }
     terminal.press("y");
-    terminal.expect("late");
-    terminal.expect("Continue?");
+    terminal.expect("2 keys that the source lacks. Continue?");
     terminal.press("y");
 
     let (shown, code) = terminal.finish();

@@ -53,6 +53,11 @@ impl<'a> Lists<'a> {
         }
     }
 
+    /// Returns whether the source has had no list so far.
+    pub(super) fn is_empty(&self) -> bool {
+        self.seen.is_empty()
+    }
+
     /// Applies `--on-conflict` to the lists that begin in a batch.
     pub(super) async fn settle(&mut self, mut items: Vec<Item>) -> Result<Settled, Failure> {
         let mut begun = Vec::from_iter(items.iter().filter_map(|item| Some((item, stem(item)?))));

@@ -281,10 +281,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     {
         created.abandon(invocation);
     }
-    let resume = match args.rule() {
-        OnConflict::Overwrite => "run the same command again to import the rest",
-        OnConflict::Skip | OnConflict::Fail => "import the rest with --on-conflict skip",
-    };
+    let resume = import.resumption();
 
     // After an error, even a quiet import says how to revert its part.
     let is_wanted = !output.is_quiet() || ended.is_err();

@@ -1,16 +1,27 @@
-//! `raftctl import --dry-run`: compares a source with the namespace.
+//! Compares a source with the namespace, before an import without `--replace` writes, or for its dry run.
 
 use common::Client;
 
-use super::{Args, lists::Lists, source::Reader};
+use super::{Args, lists::Lists, source::Reader, write::patiently};
 use crate::{
     commands::plans::change,
+    formats::Item,
     operations::transfer::{
         OnConflict,
         check::{Check, Options},
     },
-    output::{Failure, Output, Table, text::counted, warning},
+    output::{Failure, Output, Table, text::counted},
 };
+
+/// The numbers of keys in a dry run.
+#[derive(Default)]
+pub(super) struct Counts {
+    added: u64,
+    changed: u64,
+    deleted: u64,
+    kept: u64,
+    skipped: u64,
+}
 
 /// Lists the keys that an import would add, change or delete. Then fails if the cluster would refuse one.
 pub(super) async fn run(
@@ -19,81 +30,89 @@ pub(super) async fn run(
     args: &Args,
     output: &Output,
 ) -> Result<(), Failure> {
-    let mut next = reader.next(output).await?;
-    let destination = args.destination(reader);
+    let first = reader.next(output).await?;
+    let counts = check(first, reader, client, args, output).await?;
+    reader.bar.finish_and_clear();
 
+    let (added, changed, kept) = (counted(counts.added, "key"), counts.changed, counts.kept);
+    let mut effect = format!("add {added}, change {changed} and keep {kept}");
+    for (verb, count) in [("delete", counts.deleted), ("skip", counts.skipped)] {
+        if count > 0 {
+            effect += &format!("; it would {verb} {}", counted(count, "key"));
+        }
+    }
+    output.note(format!("nothing was written: the import would {effect}"));
+
+    if args.on_conflict == OnConflict::Fail && changed + counts.deleted + kept > 0 {
+        output.shortfall(
+            "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip",
+        );
+    }
+    Ok(())
+}
+
+/// Reads a source from the batch `next` to its end, and fails if the cluster would refuse a key. A dry run first
+/// lists and counts all changes.
+pub(super) async fn check(
+    mut next: Option<Vec<Item>>,
+    reader: &mut Reader,
+    client: &Client,
+    args: &Args,
+    output: &Output,
+) -> Result<Counts, Failure> {
     // The import of a source that cannot be read twice has no check that would stop it before a cache evicts keys.
+    let destination = args.destination(reader);
     let options = Options {
         allows_eviction: !reader.can_restart(),
         ..args.options(&destination, reader.unit)
     };
-    let mut check = Check::start(client, options, reader.unit).await?;
+    let mut check = patiently(Check::start(client, options, reader.unit), reader, output).await?;
 
-    let (mut table, mut checked) = (Table::default(), Ok(()));
-    let (mut added, mut changed, mut deleted, mut kept) = (0, 0, 0, 0);
     let mut lists = Lists::new(client, args, reader.unit);
+    let (mut table, mut counts, mut checked) = (Table::default(), Counts::default(), Ok(()));
     while let Some(batch) = next {
-        let settled = lists.settle(batch).await?;
-        kept += settled.skipped;
-        deleted += settled.deletes.len() as u64;
-
-        let mut records = Vec::new();
-        for old in &settled.deletes {
+        let settled = patiently(lists.settle(batch), reader, output).await?;
+        let (batch, deletes) = (settled.items, settled.deletes);
+        for old in &deletes {
             check.free(old.key.len() as u64 + old.size);
-            records.push(change(&old.key, None, true));
         }
 
-        let batch = settled.items;
-        let stored = check.lookup(&batch).await?;
+        let stored = patiently(check.lookup(&batch), reader, output).await?;
         if checked.is_ok() {
-            checked = check.batch(&batch, &stored).await;
+            checked = patiently(check.batch(&batch, &stored), reader, output).await;
         }
 
-        let keys = batch.iter().zip(stored);
-        for (item, stored) in keys.filter(|(item, _)| item.ends_key() && !item.is_block()) {
-            if args.skip_unfit && check.misfits.contains(&item.key) {
-                continue;
-            }
-            let is_same = !item.is_repeat && stored.is_some_and(|it| check.is_same(item, it));
-            let exists = stored.is_some() || item.is_repeat;
-            match exists {
-                false => added += 1,
-                true if is_same || args.on_conflict == OnConflict::Skip => {
-                    kept += 1;
-                    continue;
+        if args.dry_run {
+            counts.kept += settled.skipped;
+            counts.deleted += deletes.len() as u64;
+            let mut records =
+                Vec::from_iter(deletes.iter().map(|old| change(&old.key, None, true)));
+
+            let keys = batch.iter().zip(stored);
+            for (item, stored) in keys.filter(|(item, _)| item.ends_key() && !item.is_block()) {
+                let is_same = !item.is_repeat && stored.is_some_and(|old| check.is_same(item, old));
+                let exists = stored.is_some() || item.is_repeat;
+                match exists {
+                    _ if args.skip_unfit && check.misfits.contains(&item.key) => continue,
+                    false => counts.added += 1,
+                    true if is_same || args.on_conflict == OnConflict::Skip => {
+                        counts.kept += 1;
+                        continue;
+                    }
+                    true => counts.changed += 1,
                 }
-                true => changed += 1,
+                records.push(change(&item.key, Some(item), exists));
             }
-            records.push(change(&item.key, Some(item), exists));
-        }
-        if !records.is_empty() {
             reader.bar.suspend(|| output.list(&mut table, &records))?;
+        } else if checked.is_err() {
+            break;
         }
         next = reader.next(output).await?;
     }
-    reader.bar.finish_and_clear();
-    output.flush()?;
-    checked?;
-    check.end(reader.settings.is_some()).await?;
 
-    let deletes = match deleted {
-        0 => String::new(),
-        count => format!(", delete {count}"),
-    };
-    let skipped = match reader.skipped + check.misfits.count() {
-        0 => String::new(),
-        count => format!("; it would skip {}", counted(count, "key")),
-    };
-    output.note(format!(
-        "nothing was written: the import would add {}, change {changed}{deletes} and keep {kept}{skipped}",
-        counted(added, "key")
-    ));
-    if args.on_conflict == OnConflict::Fail && changed + deleted + kept > 0 {
-        let text = "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip";
-        match output.is_quiet() {
-            true => warning(text),
-            false => output.note(text),
-        }
-    }
-    Ok(())
+    reader.bar.suspend(|| output.flush())?;
+    checked?;
+    patiently(check.end(reader.settings.is_some()), reader, output).await?;
+    counts.skipped = reader.skipped + check.misfits.count();
+    Ok(counts)
 }

@@ -7,6 +7,7 @@ use common::Client;
 use super::{
     Args, Invocation,
     lists::Lists,
+    preview,
     settings::{self, Created},
     source::Reader,
 };
@@ -14,8 +15,7 @@ use crate::{
     commands::undo::offer::Written,
     formats::{Item, read::excerpt},
     operations::transfer::{
-        Action, Change, Guard, OnConflict, Outcome, Rules, Writer, check::Check, note_silence,
-        place::Unit,
+        Action, Change, Guard, OnConflict, Outcome, Rules, Writer, note_silence, place::Unit,
     },
     output::{
         Failure, Output,
@@ -61,28 +61,7 @@ impl<'a> Import<'a> {
         let mut next = reader.next(output).await?;
 
         if next.is_some() && reader.can_restart() {
-            let destination = args.destination(reader);
-            let started = Check::start(
-                self.client,
-                args.options(&destination, self.unit),
-                self.unit,
-            );
-            let mut check = patiently(started, reader, output).await?;
-
-            let mut lists = Lists::new(self.client, args, self.unit);
-            while let Some(batch) = next {
-                let settled = patiently(lists.settle(batch), reader, output).await?;
-                for old in &settled.deletes {
-                    check.free(old.key.len() as u64 + old.size);
-                }
-
-                let batch = settled.items;
-                let stored = patiently(check.lookup(&batch), reader, output).await?;
-                patiently(check.batch(&batch, &stored), reader, output).await?;
-                next = reader.next(output).await?;
-            }
-            patiently(check.end(reader.settings.is_some()), reader, output).await?;
-
+            preview::check(next, reader, self.client, args, output).await?;
             reader.restart(args, output)?;
             next = reader.next(output).await?;
         }
@@ -149,6 +128,18 @@ impl<'a> Import<'a> {
         }
 
         report.result(self.unit)
+    }
+
+    /// Returns the advice for an import that has stopped halfway.
+    pub(super) fn resumption(&self) -> &'static str {
+        match self.args.rule() {
+            OnConflict::Overwrite => "run the same command again to import the rest",
+            // `skip` would keep the first part of a list.
+            OnConflict::Fail if !self.lists.is_empty() => {
+                "import the rest with --on-conflict overwrite"
+            }
+            OnConflict::Skip | OnConflict::Fail => "import the rest with --on-conflict skip",
+        }
     }
 
     pub(super) fn has_created_namespace(&self) -> bool {
