@@ -9,24 +9,18 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use common::{
     Client, ClientConfig, Error,
     client::{Observer, Route},
     transport::Credentials,
-    types::{Activity, ActivityRequest, MemberStatus, Revision},
+    types::{Activity, ActivityRequest, MemberStatus},
 };
 use futures::future::join_all;
 
 use crate::{
-    args::KeyArgs,
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
     connection::{credentials::Access, endpoint::parse_endpoint, saved::Saved},
-    mistakes::folder,
-    operations::{
-        transfer::RETRY_TIMEOUT,
-        types::lookout::{Change, Lookout, WriteTarget},
-    },
+    operations::transfer::RETRY_TIMEOUT,
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
     waiting::patience,
@@ -91,12 +85,6 @@ impl Invocation {
         self.output.program()
     }
 
-    /// Returns whether the token is that of `--local`, which only the member on this machine accepts.
-    pub(crate) fn is_local(&self) -> bool {
-        let credentials = self.credentials.as_ref();
-        credentials.is_some_and(|credentials| credentials.only().is_some())
-    }
-
     /// Returns the settings of a client for this cluster.
     pub(crate) fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(self.endpoints.clone());
@@ -114,14 +102,6 @@ impl Invocation {
     /// Connects to the cluster.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         self.connect_with(|_| {}).await
-    }
-
-    /// Connects for a command that accepts a missing key. If the key is a folder, it tells the user, who would
-    /// otherwise see no sign of the mistake.
-    pub(crate) async fn connect_for(&self, at: &KeyArgs) -> Result<Client, Failure> {
-        let client = self.connect().await?;
-        folder::check(&at.namespace, &at.key, &client, &self.output).await;
-        Ok(client)
     }
 
     /// Connects for a transfer of keys. A real one retries for a long time while the cluster is down, unless the user
@@ -158,42 +138,6 @@ impl Invocation {
             && let Err(failure) = context.follow(addresses)
         {
             self.output.verbose(&failure.to_string());
-        }
-    }
-
-    /// Starts to read these keys before a write, so that [`Invocation::report`] can tell what the write has changed.
-    /// Returns `None` for a quiet command, which prints no such notes.
-    pub(crate) async fn look_out(
-        &self,
-        client: &Client,
-        namespace: &str,
-        keys: &[Bytes],
-    ) -> Option<Lookout> {
-        if self.output.is_quiet() {
-            return None;
-        }
-
-        let target = WriteTarget {
-            client: client.clone(),
-            namespace: namespace.to_owned(),
-            has_token: self.credentials.is_some(),
-            program: self.program().to_owned(),
-        };
-        Some(Lookout::start(target, keys).await)
-    }
-
-    /// Tells the user which types and shapes the write at `revision` has changed. `lookout` is the result of
-    /// [`Invocation::look_out`].
-    pub(crate) async fn report(
-        &self,
-        lookout: Option<Lookout>,
-        revision: Revision,
-        changes: &[Change],
-    ) {
-        if let Some(lookout) = lookout {
-            for notice in lookout.notices(revision, changes).await {
-                self.output.remark(notice.in_full());
-            }
         }
     }
 

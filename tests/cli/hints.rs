@@ -32,7 +32,6 @@ async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
         ("undo config app/", 3, prefix),
         ("undo config app/ --to @", 0, prefix),
         ("undo -q config app/ --to @ --yes", 0, prefix),
-        ("put config app/ v", 0, list),
     ] {
         let ran = run(&raftctl, &line.replace('@', &first.to_string()));
         assert_eq!(ran.code, code, "{line}: {ran:?}");

@@ -186,7 +186,6 @@ async fn a_delete_warns_if_the_history_has_no_room_for_it() {
         direct.put("default", key, value).await.expect("put");
     }
     let deleted = run(&raftctl, "del default --prefix k --yes");
-    let warning = "warning: deleting 14 keys in namespace \"default\" cannot be undone: memory or \
-                   disk space is too low to keep the values, so the history also loses its earlier changes\n";
+    let warning = "warning: this cannot be undone: the history could not keep it\n";
     assert_eq!((deleted.code, deleted.stderr.as_str()), (0, warning));
 }

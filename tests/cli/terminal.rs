@@ -2,10 +2,7 @@
 
 use common::types::Consistency;
 
-use crate::harness::{
-    cluster::{Cluster, Direct, Terminal, wait_for},
-    resp,
-};
+use crate::harness::cluster::{Cluster, Direct, Terminal, wait_for};
 
 async fn single() -> (Cluster, Direct) {
     let cluster = Cluster::single(&[]).await;
@@ -22,20 +19,6 @@ async fn value(direct: &Direct, key: &'static str) -> Option<String> {
 /// Runs a command without input.
 fn run(cluster: &Cluster, arguments: &[&str]) -> (String, u32) {
     Terminal::raftctl(cluster.address(0), arguments).finish()
-}
-
-#[tokio::test]
-async fn put_warns_if_it_replaces_a_collection_for_good() {
-    let (cluster, _) = single().await;
-    let warns = |key| {
-        run(&cluster, &["put", "default", key, "job"])
-            .0
-            .contains("no undo can bring it back")
-    };
-    resp::Client::connect(cluster.address(0)).run("RPUSH kept a; RPUSH lost a");
-    assert!(!warns("kept"));
-    cluster.turn_off_history("default").await;
-    assert!(warns("lost") && !warns("kept"));
 }
 
 #[tokio::test]

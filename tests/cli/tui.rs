@@ -464,10 +464,10 @@ async fn a_namespace_goes_back_to_a_moment_and_its_past_is_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_of_types_and_shapes_are_shown() {
+async fn a_put_keeps_the_type_of_its_key() {
     let cluster = Cluster::single(&[]).await;
     let import = ["-q", "import", "config", "--format", "yaml"];
-    let settings = b"{debug: true, hosts: [a, b]}";
+    let settings = b"{debug: true}";
     let imported = cluster.raftctl(0).run_with_input(settings, &import);
     imported.prints("");
     let mut screen = open(&cluster, &[]);
@@ -475,21 +475,12 @@ async fn changes_of_types_and_shapes_are_shown() {
     screen.press(":ns config\r");
     screen.expect("boolean");
     screen.press("adebug\tfalse\t\t\t\r");
-    screen.expect("has changed from boolean");
-    close(&mut screen);
-    screen.press("h");
-    screen.expect("The type changes from boolean to text.");
-
-    screen.press("5");
-    screen.expect("▸ 2 keys");
-    screen.press("j\r");
-    screen.expect("▌0 ");
-    screen.press("\x04");
-    screen.expect("This can be undone");
-    screen.press("\t\r");
-    screen.expect("the list \"hosts\"");
-    close(&mut screen);
+    screen.expect("version 2");
     quit(screen);
+
+    let export = ["export", "config", "--format", "json", "--nested"];
+    let exported = cluster.raftctl(0).run(&export).text();
+    assert!(exported.contains("\"debug\": false"), "{exported}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -155,7 +155,7 @@ impl Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let space = async |at: &KeyArgs| {
-        let client = invocation.connect_for(at).await?;
+        let client = invocation.connect().await?;
         Ok::<_, Failure>(client.namespace(&at.namespace))
     };
 

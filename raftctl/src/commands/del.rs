@@ -3,25 +3,17 @@
 use bytes::Bytes;
 use common::{
     Client,
-    types::{Delete, DeletePreview, DeleteReply},
+    protocol::{Outcome, ReportedWrite, WriteReport},
+    types::{Delete, DeletePrefix, DeletePreview, DeleteReply, Irreversible},
 };
 
-use super::{
-    Invocation,
-    advisers::{Advisers, Outcome},
-    get::previous,
-    undo::loss::{self, Deleted},
-};
+use super::{Invocation, get::previous, undo::offer::Written};
 use crate::{
     args::{ConditionArgs, bytes},
-    mistakes::{
-        folder::{self, Takes},
-        grant::Need,
-        typo,
-    },
-    operations::types::lookout::Change,
+    mistakes::{folder, grant::Need, typo},
     output::{
-        Failure, Format, Record, Value,
+        Failure, Output, Record, Value,
+        shell::option,
         text::{counted, quote},
     },
     waiting::large,
@@ -34,7 +26,7 @@ meet it. Only a missing key meets --if-revision 0, so that deletes nothing.
 If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
 by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.
 
-A delete that cannot be undone says so before it runs, unless --quiet hides the warning.
+A delete that cannot be undone says so, unless --quiet hides the note.
 
 Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.";
 
@@ -64,112 +56,105 @@ impl Args {
         let keys = self.keys.iter().chain(&self.prefix);
         keys.map(|key| Need::write(&self.namespace, key)).collect()
     }
-
-    /// Returns the keys, or the prefix as a folder.
-    fn named(&self) -> Vec<Bytes> {
-        match &self.prefix {
-            Some(prefix) => Vec::from_iter(Change::folder(prefix)),
-            None => self.keys.clone(),
-        }
-    }
-
-    /// Returns a key that may be a folder, if fewer keys were deleted than named.
-    fn missed(&self, deleted: u64) -> Option<&Bytes> {
-        let folder = self.keys.iter().find(|key| folder::is_named_like(key));
-        let folder = folder.filter(|_| deleted < self.keys.len() as u64);
-        folder.or(self.keys.first().filter(|_| deleted == 0))
-    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let (namespace, output) = (&args.namespace, &invocation.output);
     let client = invocation.connect().await?;
-    let namespace = &args.namespace;
-    let named = args.named();
-    let mut advisers = Advisers::new(&client, invocation);
-    advisers.look_out(namespace, &named).await;
 
-    let (reply, preview) = match &args.prefix {
-        Some(prefix) => delete_prefix(args, prefix, &client, invocation).await?,
+    let report = match &args.prefix {
+        Some(prefix) => delete_prefix(namespace, prefix, &client, invocation).await?,
         None => {
             let delete = Delete {
                 condition: args.condition.condition(),
                 previous: args.prev,
                 ..Delete::new(namespace, args.keys.clone())
             };
-            // A program expects a condition to fail, and then reads stderr as one error.
-            let preview = match (delete.condition, invocation.output.format()) {
-                (Some(_), Format::Json) => None,
-                _ => loss::warn(namespace, Deleted::Keys(&args.keys), &client, invocation).await?,
-            };
-            (client.write(delete).await?, preview)
+            client.write_reported(ReportedWrite::Delete(delete)).await?
         }
     };
+    let reply = report.deleted()?;
 
-    // Explain a delete that has found less than the user may have meant.
-    if let (0, Some(typed)) = (reply.deleted, args.prefix.as_ref().or(args.keys.first())) {
-        typo::note_pattern(namespace, typed, &invocation.output);
-    }
-    if let Some(key) = args.missed(reply.deleted) {
-        folder::note(namespace, key, Takes::Prefix, &client, &invocation.output).await;
+    if reply.deleted == 0 {
+        explain_no_match(args, output);
     }
     let record = Record::new()
         .json("namespace", namespace)
         .field("deleted", Value::Count(reply.deleted))
         .field("revision", Value::Id(reply.revision))
         .extend(previous(namespace, &reply.previous, args.prev));
+    output.done(&record)?;
+    output.flush()?;
 
-    // An undo is offered for a prefix or for several keys, unless a warning has said that none would work.
-    let to_revert = match &args.prefix {
-        _ if preview.as_ref().is_some_and(loss::is_total) => Vec::new(),
-        Some(prefix) if reply.deleted > 0 => vec![prefix.clone()],
-        None if reply.deleted > 1 => args.keys.clone(),
-        _ => Vec::new(),
-    };
-    let outcome = Outcome {
-        namespace,
-        has_created_namespace: false,
-        changes: Change::deletes(&named, reply.deleted),
-        to_revert,
-    };
-    let confirm = || invocation.output.done(&record);
-    advisers.conclude(reply.revision, &[outcome], confirm).await
+    let named = [&args.keys[..], args.prefix.as_slice()].concat();
+    let written = Written::of_keys(namespace, &named, reply.revision);
+    let is_obvious = args.prefix.is_none() && reply.deleted == 1;
+    match report.ways_back.first() {
+        Some(way_back) => written.print_way_back(way_back, is_obvious, invocation),
+        // A large delete has no way back in its reply if it has outlasted its request.
+        None if reply.deleted > 1 => written.print_offer(&client, invocation).await,
+        None => {}
+    }
+    Ok(())
+}
+
+/// Explains a delete that has found nothing, if it names a pattern or a folder.
+fn explain_no_match(args: &Args, output: &Output) {
+    if let Some(typed) = args.prefix.as_ref().or(args.keys.first()) {
+        typo::note_pattern(&args.namespace, typed, output);
+    }
+    if let Some(key) = args.keys.iter().find(|key| folder::is_named_like(key)) {
+        output.shortfall(format!(
+            "there is no key {}; to delete the keys that begin with it, use{} instead",
+            quote(key),
+            option("prefix", key)
+        ));
+    }
 }
 
 async fn delete_prefix(
-    args: &Args,
+    namespace: &str,
     prefix: &Bytes,
     client: &Client,
     invocation: &Invocation,
-) -> Result<(DeleteReply, Option<DeletePreview>), Failure> {
-    let (namespace, deleted) = (&args.namespace, Deleted::Prefix(prefix));
+) -> Result<WriteReport, Failure> {
     let client = invocation.for_many_keys(client).await?;
-    let preview = if invocation.prompt.assumes_yes() {
-        loss::warn(namespace, deleted, &client, invocation).await?
-    } else {
-        let preview = loss::preview(namespace, deleted, &client, invocation).await?;
+
+    // Only a question needs the number of keys.
+    let mut keys = None;
+    if !invocation.prompt.assumes_yes() {
+        let count = async |client: Client| {
+            let space = client.namespace(namespace);
+            space.preview_delete_prefix(prefix.clone()).await
+        };
+        let preview = invocation.scan(&client, "counting the keys", count).await?;
+
+        // Without keys, send no delete. Those that appear from now on were not part of a question.
         if preview.keys == 0 {
-            // Keys that appear from now on were not part of a question.
-            let reply = DeleteReply {
-                deleted: 0,
+            let nothing = DeleteReply {
                 revision: preview.revision,
-                previous: Vec::new(),
+                ..DeleteReply::default()
             };
-            return Ok((reply, None));
+            return Ok(Outcome::Deleted(nothing).try_into()?);
         }
         invocation
             .prompt
             .confirm(effect(namespace, prefix, &preview))
             .await?;
-        Some(preview)
-    };
+        keys = Some(preview.keys);
+    }
+
     let change = large::Change {
         space: client.namespace(namespace),
         prefix,
         is_undo: false,
-        keys: preview.as_ref().map(|it| it.keys),
+        keys,
     };
-    let delete = change.space.delete_prefix(prefix.clone());
-    Ok((change.run(delete, &invocation.output).await?, preview))
+    let delete = client.write_reported(ReportedWrite::DeletePrefix(DeletePrefix {
+        namespace: namespace.to_owned(),
+        prefix: prefix.clone(),
+    }));
+    Ok(change.run(delete, &invocation.output).await?)
 }
 
 /// Returns the clause for the question.
@@ -178,10 +163,13 @@ fn effect(namespace: &str, prefix: &Bytes, preview: &DeletePreview) -> String {
         true => "all keys".to_owned(),
         false => format!("every key that begins with {}", quote(prefix)),
     };
-    let remark = match loss::reason(preview) {
-        Some(reason) if loss::is_total(preview) => format!(" ({reason}, so there is no undo)"),
-        Some(reason) => format!(" ({reason}, so there is no undo for those)"),
-        None => String::new(),
+    let remark = match preview.irreversible {
+        Some(Irreversible::NoHistory) => " (it keeps no history, so there is no undo)",
+        Some(_) => " (memory or disk space is too low to keep the values, so there is no undo)",
+        None if preview.not_kept > 0 => {
+            " (the history cannot keep its collections or Bloom filters now, so there is no undo for those)"
+        }
+        None => "",
     };
     let keys = counted(preview.keys, "key");
     format!("this deletes {keys} ({which}) in namespace {namespace:?}{remark}")

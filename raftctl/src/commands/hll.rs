@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use common::{
     HyperLogLog,
-    client::Namespace,
     types::{Edit, ValueChange},
 };
 use serde_json::json;
@@ -116,7 +115,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 key: at.key.clone(),
                 change: ValueChange::Merge(all.to_bytes().into()),
             };
-            let reply = invocation.connect_for(at).await?.write(edit).await?;
+            let reply = invocation.connect().await?.write(edit).await?;
 
             let record = at.record();
             let record = record
@@ -128,8 +127,15 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
 
         Command::Count { namespace, keys } => {
-            let space = space(namespace, keys, invocation).await?;
-            let count = space.hll_count(keys.iter().cloned()).await?;
+            // A missing key counts as empty, so a folder would go unnoticed.
+            let client = invocation.connect().await?;
+            for key in keys {
+                folder::check(namespace, key, &client, output).await;
+            }
+            let count = client
+                .namespace(namespace)
+                .hll_count(keys.iter().cloned())
+                .await?;
 
             let record = Record::new()
                 .json("namespace", namespace)
@@ -144,7 +150,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             to,
             from,
         } => {
-            let space = space(namespace, from.iter().chain([to]), invocation).await?;
+            let space = invocation.connect().await?.namespace(namespace);
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
 
             let record = Record::new()
@@ -155,19 +161,6 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done(&record)
         }
     }
-}
-
-/// Connects to a namespace. A missing key counts as empty, so a folder would go unnoticed.
-async fn space(
-    name: &str,
-    keys: impl IntoIterator<Item = &Bytes>,
-    invocation: &Invocation,
-) -> Result<Namespace, Failure> {
-    let client = invocation.connect().await?;
-    for key in keys {
-        folder::check(name, key, &client, &invocation.output).await;
-    }
-    Ok(client.namespace(name))
 }
 
 /// Describes a value in a list of keys, if it is a HyperLogLog.

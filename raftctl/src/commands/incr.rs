@@ -1,16 +1,11 @@
 //! `raftctl incr`.
 
-use std::slice;
-
 use common::types::Lifetime;
 
-use super::{
-    Invocation,
-    advisers::{Advisers, Outcome},
-};
+use super::Invocation;
 use crate::{
     args::{KeyArgs, LifetimeArgs},
-    operations::types::lookout::Change,
+    mistakes::typo,
     output::{Failure, Value},
 };
 
@@ -41,23 +36,19 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
-    let client = invocation.connect_for(&args.at).await?;
+    let client = invocation.connect().await?;
     let lifetime = match args.lifetime.lifetime() {
         None => Lifetime::Keep,
         Some(Lifetime::Ttl(ttl)) => Lifetime::Initial(ttl),
         Some(lifetime) => lifetime,
     };
     let increment = client.namespace(namespace).increment(key.clone(), args.by);
-
-    let mut advisers = Advisers::new(&client, invocation);
-    advisers.look_out(namespace, slice::from_ref(key)).await;
     let reply = increment.lifetime(lifetime).await?;
-    let outcome = Outcome {
-        namespace,
-        has_created_namespace: reply.namespace_created,
-        changes: Vec::from_iter(Change::if_created(key, reply.version)),
-        ..Outcome::default()
-    };
+
+    let output = &invocation.output;
+    if reply.namespace_created {
+        typo::note_created(namespace, output);
+    }
 
     let record = args.at.record();
     let record = record
@@ -65,7 +56,5 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("revision", Value::Id(reply.revision))
         .field("version", reply.version);
     // The value is data: --quiet does not hide it.
-    let output = &invocation.output;
-    let confirm = || output.print_as(&record, || format!("OK  {}\n", record.summary()));
-    advisers.conclude(reply.revision, &[outcome], confirm).await
+    output.print_as(&record, || format!("OK  {}\n", record.summary()))
 }

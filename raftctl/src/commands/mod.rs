@@ -1,6 +1,5 @@
 //! The commands, one file each: its arguments and `run`.
 
-mod advisers;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod bloom;
@@ -37,6 +36,7 @@ pub(crate) mod logout;
 pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod members;
+mod notes;
 pub(crate) mod ns;
 mod plans;
 mod program;

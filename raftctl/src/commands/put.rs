@@ -1,47 +1,39 @@
 //! `raftctl put`: stores one value.
 //!
-//! The write is one request, [`Client::put_typed`](common::Client::put_typed). The rest of this file finds the value,
-//! and tells the user about effects that they may not have meant. That advice never changes what is stored.
+//! The write is one request. Its reply has the facts for the notes.
 
 use std::{
     ffi::OsStr,
     io::{self, IsTerminal},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
-    slice,
 };
 
 use bytes::Bytes;
 use common::{
-    protocol::TypedPut,
+    Error,
+    protocol::{ReportedWrite, TypedPut},
     types::{Condition, Lifetime, Put, PutReply, ValueType},
 };
 
-use super::{
-    Invocation,
-    advisers::{Advisers, Outcome},
-    get::previous,
-    undo::loss,
-};
+use super::{Invocation, get::previous, notes, selection::Scope, undo::offer::Written};
 use crate::{
     args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
-    operations::types::lookout::Change,
-    output::{
-        Failure, Hint, Record, Value, command, hint,
-        shell::{option, subcommand},
-        text::quote,
-    },
+    mistakes::typo,
+    operations::types::kind::is_yaml_scalar,
+    output::{Failure, Record, Value, command, hint, shell::option, text::quote},
     system::input,
 };
 
 const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
-dash. In a script, use --value=TEXT, which is safe for any text. @FILE is text, too: --file \
-reads a file.
+dash. In a script, use --value=TEXT, which is safe for any text. An empty pipe is refused, because \
+the command before it may have failed; --file - accepts it.
 
-Without --type, the value is a string, even 5 or false. --type json stores a number, a boolean or \
-null for `export --nested` and the Python package. --type text keeps a JSON object a string, for \
-that package and for TYPE in Redis. A note tells if the key loses its type.
+A key keeps its type. If the value does not fit that type, or if the key has a collection, nothing \
+is written unless you give --type. A new key is a string, even 5 or false. --type json stores a \
+number, a boolean or null for `export --nested` and the Python package. --type text keeps a JSON \
+object a string, for that package and for TYPE in Redis.
 
 A put removes the TTL or lease of the key, also with a condition, and a note says so. --keep-ttl \
 changes only the value.
@@ -66,7 +58,7 @@ pub(crate) struct Args {
     /// Read the value from a file
     #[arg(long, value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
-    /// Type of the value: text, json or hash
+    /// Type of the value: text, json or hash; by default, the key keeps its type
     #[arg(long = "type", value_name = "TYPE", value_parser = parse_type)]
     value_type: Option<ValueType>,
     #[command(flatten)]
@@ -90,7 +82,7 @@ fn parse_type(name: &str) -> Result<ValueType, &'static str> {
 
 impl Args {
     /// Returns the request that stores `value`.
-    fn request(&self, value: Bytes) -> TypedPut {
+    fn request(&self, value: Bytes) -> ReportedWrite {
         // clap allows at most one option for the lifetime, and one for the condition.
         let lifetime = match self.keep_ttl {
             true => Lifetime::Keep,
@@ -107,9 +99,12 @@ impl Args {
             previous: self.prev,
             ..Put::new(&self.at.namespace, self.at.key.clone(), value)
         };
-        TypedPut {
-            put,
-            value_type: self.value_type,
+        ReportedWrite::Put {
+            is_yaml_scalar: is_yaml_scalar(&put.value),
+            typed: TypedPut {
+                put,
+                value_type: self.value_type,
+            },
         }
     }
 
@@ -138,85 +133,49 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     // Find and check the value first, so that a wrong command line fails without a cluster.
     let value = read_value(args, invocation).await?;
     check_type(args, &value)?;
-    let request = args.request(value);
 
-    let client = invocation.connect_for(&args.at).await?;
+    let client = invocation.connect().await?;
+    let report = client
+        .write_reported(args.request(value))
+        .await
+        .map_err(explain)?;
+    let reply = report.put()?;
 
-    // Warn before a put replaces a collection by accident. A put with a condition names what it expects, and one with
-    // --prev fails on a collection, so neither needs the warning.
-    if request.put.condition.is_none() && !request.put.previous {
-        loss::warn_of_overwrite(namespace, key, &client, invocation).await;
+    if reply.namespace_created {
+        typo::note_created(namespace, &invocation.output);
+        note_swallowed_input(args, invocation);
     }
+    invocation.output.done(&args.record(reply))?;
+    invocation.output.flush()?;
 
-    // Write. The advisers send their reads first, and the write follows without waiting, which saves a round trip.
-    // On the member's own machine, a round trip costs little, so they read afterwards, and skip a namespace that the
-    // write has just created. But a put that expects the key always reads first, because only a history could show a
-    // removed TTL afterwards.
-    let expects_key = !matches!(request.put.condition, None | Some(Condition::Absent));
-    let reads_first = expects_key || !invocation.is_local();
-    let mut advisers = Advisers::new(&client, invocation);
-    if reads_first {
-        advisers.look_out(namespace, slice::from_ref(key)).await;
+    // A put has a way back only if it has replaced a collection.
+    notes::print_losses(&report, invocation);
+    if let Some(way_back) = report.ways_back.first() {
+        let written = Written::at(Scope::new(namespace, Some(key), None), reply.revision);
+        let is_obvious = false;
+        written.print_way_back(way_back, is_obvious, invocation);
     }
-    let reply = client.put_typed(request.clone()).await?;
-    if !reads_first && !reply.namespace_created {
-        advisers.look_out(namespace, slice::from_ref(key)).await;
-    }
-
-    // Print the result, and then the notes on what else the write has changed.
-    let confirm = || {
-        if reply.namespace_created {
-            note_swallowed_input(args, invocation);
-        }
-        if let Some(file) = args.file_after_at_sign() {
-            invocation.output.remark(unread_file(args, file, &reply));
-        }
-        invocation.output.done(&args.record(&reply))
-    };
-    let outcome = Outcome {
-        namespace,
-        has_created_namespace: reply.namespace_created,
-        changes: vec![Change::put(request, reply.version)],
-        ..Outcome::default()
-    };
-    advisers.conclude(reply.revision, &[outcome], confirm).await
+    Ok(())
 }
 
 /// Fails if the value does not have the type that `--type` names.
 fn check_type(args: &Args, value: &Bytes) -> Result<(), Failure> {
-    let Some(wanted) = args.value_type.filter(|wanted| !wanted.admits(value)) else {
-        return Ok(());
-    };
-
-    let advice = match args.file_after_at_sign() {
-        Some(file) => format!("to read the file, use{}", option("file", file)),
-        None => "correct the value, or omit --type".to_owned(),
-    };
-    let message = format!("the value is not {}", wanted.description());
-    Err(Failure::usage(message, advice))
+    match args.value_type.filter(|wanted| !wanted.admits(value)) {
+        Some(wanted) => Err(Failure::usage(
+            format!("the value is not {}", wanted.description()),
+            "correct the value, or give another --type",
+        )),
+        None => Ok(()),
+    }
 }
 
-/// Returns the note for a put that has stored `@FILE` as text. Its command stores the contents instead.
-fn unread_file(args: &Args, file: &[u8], reply: &PutReply) -> Hint {
-    // The second put keeps what the first one has set. It needs a new condition, because the key has changed.
-    let mut options = option("file", file);
-    if let Some(value_type) = args.value_type {
-        options += &option("type", value_type.as_str());
+/// Names the option for a value that does not fit the type of its key.
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::TypeMismatch { .. } => Failure::Api(error)
+            .with_other_hint("correct the value, or add --type text to store it as a string"),
+        error => error.into(),
     }
-    if args.keep_ttl || args.lifetime.lifetime().is_some() {
-        options += " --keep-ttl";
-    }
-    if args.if_absent || args.condition.condition().is_some() {
-        options += &option("if-revision", reply.revision.to_string());
-    }
-
-    let KeyArgs { namespace, key } = &args.at;
-    let stored = quote([b"@", file].concat());
-    hint![
-        format!("the value is the text {stored}; "),
-        command(subcommand("put", &[namespace.as_bytes(), key], &options)),
-        " stores the contents of the file"
-    ]
 }
 
 /// Notes that the value came from stdin, if it did.
@@ -237,14 +196,14 @@ fn note_swallowed_input(args: &Args, invocation: &Invocation) {
     ]);
 }
 
-/// Reads all of stdin.
-async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {
+/// Reads all of stdin. It must not be empty, because the command before the pipe may have failed.
+async fn read_stdin() -> Result<Bytes, Failure> {
     let value = input::open(None)?.read("value").await?;
-
-    // An empty value is allowed, but it gets a note, because the command before the pipe may have failed.
     if value.is_empty() {
-        let note = "standard input is empty, so the value is empty";
-        invocation.output.note(note);
+        return Err(Failure::usage(
+            "standard input is empty",
+            "use --value '' for the empty value, or --file - to accept an empty pipe",
+        ));
     }
     Ok(value)
 }
@@ -258,8 +217,17 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
     if let Some(file) = &args.file {
         return input::open(Some(file))?.read("value").await;
     }
+    if let Some(file) = args.file_after_at_sign() {
+        return Err(Failure::usage(
+            "the value begins with @ and names a file",
+            format!(
+                "use{} to store its contents, or --value to store the text",
+                option("file", file)
+            ),
+        ));
+    }
     match &args.value {
-        Some(dash) if dash == "-" => return read_stdin(invocation).await,
+        Some(dash) if dash == "-" => return read_stdin().await,
         Some(value) => return Ok(value.clone()),
         None => {}
     }
@@ -273,7 +241,7 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
             return Ok(typed.into());
         }
     } else if input::is_offered() {
-        return read_stdin(invocation).await;
+        return read_stdin().await;
     }
 
     Err(Failure::usage(

@@ -17,7 +17,7 @@ use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
     coordination::tenure::{Kind, Tenure},
-    mistakes::{folder, grant::Need, typo},
+    mistakes::{grant::Need, typo},
     output::{Failure, Output, Value, text::quote},
     system::child::supervisor::{self, Wake},
     waiting::follow::Outage,
@@ -73,13 +73,6 @@ impl Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let (mut supervisor, client) = args.program.begin(invocation).await?;
-    folder::check(
-        &args.at.namespace,
-        &args.at.key,
-        &client,
-        &invocation.output,
-    )
-    .await;
 
     let tenure = Tenure {
         kind: Kind::Registration,
@@ -168,7 +161,7 @@ impl Registration<'_> {
         };
         let reply = self.client.write(put).await?;
         if reply.namespace_created {
-            typo::note_created(namespace, &self.client, self.output).await;
+            typo::note_created(namespace, self.output);
         }
         if reply.version > 1 {
             self.output

@@ -1,33 +1,28 @@
 //! `raftctl txn`: runs a transaction, written as a JSON document.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal, Read},
     path::PathBuf,
+    slice,
 };
 
 use bytes::Bytes;
 use common::{
-    Client,
+    Client, Error,
     json::{self, Transaction},
-    protocol::TypedPut,
+    protocol::{ReportedWrite, WayBack},
     types::{LeaseId, Lifetime, Operation, Txn, TxnReply, TxnResult},
 };
 
-use super::{
-    Invocation,
-    advisers::{Advisers, Outcome},
-    undo::loss::{self, Deleted},
-};
+use super::{Invocation, notes, undo::offer::Written};
 use crate::{
-    mistakes::grant::{self, Need},
-    operations::types::lookout::Change,
+    mistakes::{
+        grant::{self, Need},
+        typo,
+    },
     output::{Exit, Failure, Record, Tone, Value, text::counted},
     system::input,
 };
-
-/// The number of namespaces in which changes of types and shapes get a note.
-const CHECKED_NAMESPACES: usize = 4;
 
 const DETAILS: &str = r#"A transaction is a JSON object. All of its changes are applied, or none:
   compare    conditions that must all hold; optional
@@ -52,6 +47,8 @@ An operation is one of:
   {"delete": {"key": K}}
       also "prev": true
   {"delete_prefix": {"prefix": P}}
+
+A put keeps the type of its key, and fails the transaction if its value does not fit. To replace the type, delete the key before the put.
 
 Bytes that are not UTF-8 are base64, in key_b64, value_b64 and prefix_b64.
 
@@ -92,41 +89,58 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let client = invocation.connect().await?;
     let txn = &transaction.txn;
 
-    let mut advisers = Advisers::new(&client, invocation);
-    for (namespace, keys) in written(txn).into_iter().take(CHECKED_NAMESPACES) {
-        advisers.look_out(namespace, &keys).await;
-    }
-    warn_of_losses(txn, &client, invocation).await?;
-    let reply = match client.write(txn.clone()).await {
-        Ok(reply) => reply,
-        Err(error) => {
-            let advice = grant::explain(&error, &needs(txn), &client).await;
-            let advice = advice.or_else(|| grant::explain_foreign_lease(&error, &leases(txn)));
-            return Err(advice.unwrap_or_else(|| error.into()));
-        }
+    let report = match client.write_reported(ReportedWrite::Txn(txn.clone())).await {
+        Ok(report) => report,
+        Err(error) => return Err(explain(error, txn, &client).await),
     };
+    let reply = &report.reply;
 
     let ran = match (reply.succeeded, transaction.has_else) {
         (true, _) => "then",
         (false, true) => "else",
         (false, false) => "none",
     };
-    let results = txn.ran(&reply).map(result).collect::<Vec<_>>();
+    let results = txn.ran(reply).map(result).collect::<Vec<_>>();
     let record = Record::new()
         .field("ran", ran)
         .field("revision", Value::Id(reply.revision))
         .field("results", results)
-        .with_json(&json::TxnReply::new(txn, &reply));
-    if ran != "none" {
-        let confirm = || output.done_as(&record, format!("{ran}  revision {}", reply.revision));
-        let outcomes = outcomes(txn, &reply);
-        return advisers.conclude(reply.revision, &outcomes, confirm).await;
+        .with_json(&json::TxnReply::new(txn, reply));
+    if ran == "none" {
+        let no = Tone::Warning.paint("NO", output.style().color);
+        output.print_as(&record, || {
+            format!("{no}  the conditions do not hold; nothing was changed\n")
+        })?;
+        return Exit::PRECONDITION.result();
     }
-    let no = Tone::Warning.paint("NO", output.style().color);
-    output.print_as(&record, || {
-        format!("{no}  the conditions do not hold; nothing was changed\n")
-    })?;
-    Exit::PRECONDITION.result()
+
+    for ran in txn.ran(reply) {
+        if let (Operation::Put(put), TxnResult::Put(stored)) = ran
+            && stored.namespace_created
+        {
+            typo::note_created(&put.namespace, output);
+        }
+    }
+    output.done_as(&record, format!("{ran}  revision {}", reply.revision))?;
+    output.flush()?;
+
+    notes::print_losses(&report, invocation);
+    for way_back in &report.ways_back {
+        print_way_back(txn, reply, way_back, invocation);
+    }
+    Ok(())
+}
+
+/// Adds the advice for a transaction to an error.
+async fn explain(error: Error, txn: &Txn, client: &Client) -> Failure {
+    if matches!(error, Error::TypeMismatch { .. }) {
+        let hint = "correct the value, or delete the key before the put to replace its type";
+        return Failure::Api(error).with_other_hint(hint);
+    }
+
+    let advice = grant::explain(&error, &needs(txn), client).await;
+    let advice = advice.or_else(|| grant::explain_foreign_lease(&error, &leases(txn)));
+    advice.unwrap_or_else(|| error.into())
 }
 
 /// Returns the keys that grants must cover. The cluster checks both branches, whichever runs.
@@ -165,101 +179,29 @@ fn leases(txn: &Txn) -> Vec<LeaseId> {
     leases
 }
 
-/// Returns the keys that either branch writes in each namespace.
-fn written(txn: &Txn) -> BTreeMap<&str, Vec<Bytes>> {
-    let mut written = BTreeMap::<&str, Vec<Bytes>>::new();
-    for operation in txn.operations() {
-        let (namespace, keys) = match operation {
-            Operation::Get(_) => continue,
-            Operation::Put(put) => (&put.namespace, vec![put.key.clone()]),
-            Operation::Delete(delete) => (&delete.namespace, delete.keys.clone()),
-            Operation::DeletePrefix(delete) => (
-                &delete.namespace,
-                Vec::from_iter(Change::folder(&delete.prefix)),
-            ),
-        };
-        written.entry(namespace).or_default().extend(keys);
-    }
-    written
-}
-
-/// Returns what a transaction has done in a namespace.
-fn changes(txn: &Txn, reply: &TxnReply, namespace: &str) -> Vec<Change> {
-    let changes = txn.ran(reply).flat_map(|ran| match ran {
-        (Operation::Put(put), TxnResult::Put(reply)) if put.namespace == namespace => {
-            let (put, value_type) = (put.clone(), None);
-            vec![Change::put(TypedPut { put, value_type }, reply.version)]
-        }
-        (Operation::Delete(it), TxnResult::Deleted(reply)) if it.namespace == namespace => {
-            Change::deletes(&it.keys, reply.deleted)
-        }
-        (Operation::DeletePrefix(it), TxnResult::Deleted(reply)) if it.namespace == namespace => {
-            Change::deletes(Change::folder(&it.prefix).as_slice(), reply.deleted)
-        }
-        _ => Vec::new(),
-    });
-    changes.collect()
-}
-
-/// Warns of the deletes in either branch that cannot be undone.
-async fn warn_of_losses(
-    txn: &Txn,
-    client: &Client,
-    invocation: &Invocation,
-) -> Result<(), Failure> {
-    let (mut named, mut prefixes) = (BTreeMap::<&str, BTreeSet<Bytes>>::new(), BTreeSet::new());
-    for operation in txn.operations() {
-        match operation {
-            Operation::Delete(delete) => named
-                .entry(&delete.namespace)
-                .or_default()
-                .extend(delete.keys.clone()),
-            Operation::DeletePrefix(delete) => {
-                prefixes.insert((&delete.namespace, &delete.prefix));
-            }
-            Operation::Get(_) | Operation::Put(_) => {}
-        }
-    }
-    for (namespace, keys) in named {
-        let keys = Vec::from_iter(keys);
-        loss::warn(namespace, Deleted::Keys(&keys), client, invocation).await?;
-    }
-    for (namespace, prefix) in prefixes {
-        loss::warn(namespace, Deleted::Prefix(prefix), client, invocation).await?;
-    }
-    Ok(())
-}
-
-/// Returns what a transaction has done in each namespace. An undo is offered for those that lost several keys.
-fn outcomes<'a>(txn: &'a Txn, reply: &'a TxnReply) -> Vec<Outcome<'a>> {
-    let mut written: BTreeMap<&str, (u64, Outcome<'a>)> = BTreeMap::new();
+/// Prints how to revert all that a transaction has written in a namespace that has lost keys.
+fn print_way_back(txn: &Txn, reply: &TxnReply, way_back: &WayBack, invocation: &Invocation) {
+    let (mut named, mut deleted) = (Vec::new(), 0);
     for (operation, result) in txn.ran(reply) {
         let (namespace, keys) = match operation {
             Operation::Get(_) => continue,
-            Operation::Put(put) => (&put.namespace, vec![put.key.clone()]),
-            Operation::Delete(delete) => (&delete.namespace, delete.keys.clone()),
-            Operation::DeletePrefix(delete) => (&delete.namespace, vec![delete.prefix.clone()]),
+            Operation::Put(put) => (&put.namespace, slice::from_ref(&put.key)),
+            Operation::Delete(delete) => (&delete.namespace, &delete.keys[..]),
+            Operation::DeletePrefix(delete) => (&delete.namespace, slice::from_ref(&delete.prefix)),
         };
+        if *namespace != way_back.namespace {
+            continue;
+        }
 
-        let (deleted, outcome) = written.entry(namespace).or_default();
-        outcome.to_revert.extend(keys);
-        match result {
-            TxnResult::Deleted(reply) => *deleted += reply.deleted,
-            TxnResult::Put(reply) => outcome.has_created_namespace |= reply.namespace_created,
-            TxnResult::Get(_) => {}
+        named.extend_from_slice(keys);
+        if let TxnResult::Deleted(reply) = result {
+            deleted += reply.deleted;
         }
     }
 
-    let mut outcomes = Vec::new();
-    for (namespace, (deleted, mut outcome)) in written {
-        outcome.namespace = namespace;
-        outcome.changes = changes(txn, reply, namespace);
-        if deleted <= 1 {
-            outcome.to_revert.clear();
-        }
-        outcomes.push(outcome);
-    }
-    outcomes
+    let written = Written::of_keys(&way_back.namespace, &named, reply.revision);
+    let is_obvious = deleted == 1;
+    written.print_way_back(way_back, is_obvious, invocation);
 }
 
 fn result((operation, result): (&Operation, &TxnResult)) -> Record {

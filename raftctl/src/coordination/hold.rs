@@ -119,7 +119,7 @@ impl Claim<'_> {
             }
         };
         if contender.created_namespace() {
-            typo::note_created(self.namespace, client, self.output).await;
+            typo::note_created(self.namespace, self.output);
         }
 
         Ok(contender)

@@ -149,7 +149,7 @@ pub(crate) async fn note(
     }
 }
 
-/// Prints the hint before a command that accepts a missing key, such as a write. Only the name can tell a mistake.
+/// Prints the hint for a read that accepts a missing key. Only the name can tell a mistake.
 pub(crate) async fn check(namespace: &str, key: &Bytes, client: &Client, output: &Output) {
     if is_named_like(key)
         && !output.is_quiet()

@@ -1,7 +1,7 @@
 //! Points out misspelled namespaces, and keys that were meant as patterns.
 //!
-//! A write creates a missing namespace, so a typo can go unnoticed. These functions list all
-//! namespaces, but only after one was created or not found.
+//! A write creates a missing namespace, so a typo could go unnoticed without a note. A guess lists all namespaces, so
+//! only a command that has not found its namespace makes one.
 
 use common::{
     Client,
@@ -35,11 +35,8 @@ pub(crate) async fn guess(name: &str, client: &Client) -> String {
 }
 
 /// Notes that a write has created a namespace.
-pub(crate) async fn note_created(name: &str, client: &Client, output: &Output) {
-    if !output.is_quiet() {
-        let guess = guess(name, client).await;
-        output.note(format!("created namespace {name:?}{guess}"));
-    }
+pub(crate) fn note_created(name: &str, output: &Output) {
+    output.note(format!("created namespace {name:?}"));
 }
 
 /// Tells people that a key or prefix that has matched nothing is not a pattern, if it looks like one.

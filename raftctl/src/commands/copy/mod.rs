@@ -2,7 +2,6 @@
 
 mod mover;
 mod route;
-mod shapes;
 mod source;
 mod survey;
 mod undo;
@@ -19,7 +18,6 @@ use indicatif::ProgressBar;
 use self::{
     mover::Mover,
     route::Route,
-    shapes::Shapes,
     source::{Event, Left},
     survey::Survey,
 };
@@ -305,7 +303,6 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let (output, namespace) = (job.output(), &job.route.to.namespace);
     let evictions = job.impatient.count_evictions(namespace).await;
     let mut signals = Signals::listen()?;
-    let shapes = Shapes::look_out(survey, job).await;
     let left = Left::listed();
     let may_overwrite = job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant;
     let notes_expiries = may_overwrite && !output.is_quiet();
@@ -353,13 +350,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let expiries = done.expiries.take().filter(|_| has_finished);
     let progress = done.writer.progress();
     if progress.created_namespace {
-        // A copy is often named after its source, and that is no typo.
-        match typo::similar_namespace(namespace, &job.impatient).await {
-            Some(similar) if similar != job.route.from.namespace => {
-                typo::note_created(namespace, &job.impatient, output).await;
-            }
-            _ => output.note(format!("created namespace {namespace:?}")),
-        }
+        typo::note_created(namespace, output);
     }
     if is_complete {
         confirm(&done, job)?;
@@ -372,9 +363,6 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         );
     }
     let conclude = async {
-        if let Some(revision) = progress.revision().filter(|_| !is_divided) {
-            shapes.report(revision, job).await;
-        }
         if let Some(mut expiries) = expiries
             && let Some(note) = expiries.note().await
         {

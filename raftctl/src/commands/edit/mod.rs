@@ -7,7 +7,7 @@ mod prefix;
 #[cfg(test)]
 mod tests;
 
-use std::{slice, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
@@ -19,14 +19,11 @@ use common::{
 use serde_json::json;
 use similar::TextDiff;
 
-use super::{
-    Invocation,
-    advisers::{Advisers, Outcome},
-};
+use super::Invocation;
 use crate::{
     args::{KeyArgs, bytes},
-    mistakes::folder,
-    operations::types::{kind::Edited, lookout::Change},
+    mistakes::{folder, typo},
+    operations::types::kind::Edited,
     output::{
         self, Exit, Failure, Hint, Record, Value, command,
         error::arguments,
@@ -144,8 +141,6 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             value_type,
             warning,
         } = Edited::new(&original, old_type, &draft.text);
-        let mut advisers = Advisers::new(&client, invocation);
-        advisers.look_out(namespace, slice::from_ref(key)).await;
         match client.put_typed(TypedPut { put, value_type }).await {
             Ok(reply) => {
                 draft.discard();
@@ -154,15 +149,11 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
                 }
 
                 let (revision, version) = (reply.revision, reply.version);
-                let outcome = Outcome {
-                    namespace,
-                    has_created_namespace: reply.namespace_created,
-                    changes: Vec::from_iter(Change::if_created(key, version)),
-                    ..Outcome::default()
-                };
+                if reply.namespace_created {
+                    typo::note_created(namespace, output);
+                }
                 let text = format!("revision {revision}  version {version}");
-                let confirm = || output.done_as(&record(true, Some((revision, version))), text);
-                return advisers.conclude(revision, &[outcome], confirm).await;
+                return output.done_as(&record(true, Some((revision, version))), text);
             }
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
             Err(error) => return Err(error.into()),

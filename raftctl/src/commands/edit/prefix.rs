@@ -224,7 +224,7 @@ impl Edit<'_> {
         writer.write_together(&changes).await.map_err(refused)?;
 
         if writer.progress().created_namespace {
-            typo::note_created(namespace, client, &self.invocation.output).await;
+            typo::note_created(namespace, &self.invocation.output);
         }
         Ok(writer.progress().revision())
     }

@@ -273,7 +273,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let (progress, has_written) = (import.writer.progress(), import.writer.has_written());
 
     if import.has_created_namespace() {
-        typo::note_created(&args.namespace, &client, output).await;
+        typo::note_created(&args.namespace, output);
     }
 
     if let Some(created) = &import.configured

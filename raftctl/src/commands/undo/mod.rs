@@ -4,7 +4,6 @@
 
 pub(super) mod backup;
 mod dialogue;
-pub(super) mod loss;
 mod newer;
 mod notes;
 pub(super) mod offer;
@@ -15,7 +14,7 @@ use common::{
     Client, Error,
     client::UndoRequest,
     protocol::Newer,
-    types::{Moment, Revision},
+    types::{Moment, Revision, UndoNote},
 };
 
 use super::{
@@ -296,16 +295,24 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
 
     // Offer the next steps.
-    report::note_shapes(&args.namespace, &reply, &client, invocation).await;
-
     undo.offer_rest(&reply, &notes, &client, invocation).await;
     if let Some(preview) = &previewed {
         undo.offer_flush(preview, &client, invocation).await;
     }
     if changed(&reply) > 0 {
-        let mut keys = undo.scope.clone();
+        // A key that has moved back has changed two names, and the scope may have only one of them.
+        let has_moved = notes
+            .iter()
+            .any(|note| matches!(note, UndoNote::MovesBack { .. }))
+            || (undo.scope.key().is_some() && changed(&reply) > 1);
+        let mut keys = match has_moved {
+            true => Scope::new(&args.namespace, None, None),
+            false => undo.scope.clone(),
+        };
         keys.target.user = None;
-        offer::revert(keys, reply.revision, &client, invocation).await;
+
+        let written = offer::Written::at(keys, reply.revision);
+        written.print_offer(&client, invocation).await;
     } else {
         undo.scope.note_folder(&client, output).await;
     }

@@ -1,32 +1,19 @@
 //! Tells the user how to revert a change that a command has just made.
 //!
-//! The offered undo names the revisions of that command. So whenever it runs, it reverts only those, or refuses. A dry
-//! run checks it first, unless that would take long. The change is complete, so nothing here fails.
+//! The offered undo names the revisions of that command. So whenever it runs, it reverts only those, or refuses. The
+//! change is complete, so nothing here fails.
 
 use std::str;
 
 use bytes::Bytes;
 use common::{
     Client, Error, glob,
-    types::{ChangeSelection, Consistency, Grant, Revision, Sender, UndoPreview, WhoAmI},
+    protocol::{Retention, WayBack},
+    types::{ChangeSelection, Consistency, Revision, WhoAmI},
 };
 
-use super::{AT_RISK, Invocation, Scope, Undo};
-use crate::{
-    operations::{
-        transfer::Progress,
-        undo::{Changes, changed},
-    },
-    output::{
-        Exit, Failure, Output,
-        text::{counted, quote},
-    },
-};
-
-/// A dry run of more changes takes seconds. On RocksDB, it takes as long as their import.
-const MAX_CHECKED: u64 = 100_000;
-
-const NOT_KEPT: &str = "this cannot be undone: the history could not keep it";
+use super::{AT_RISK, Invocation, Scope};
+use crate::{operations::transfer::Progress, output::Output};
 
 /// The command that reverts a change, or why there is none.
 pub(crate) enum Offer {
@@ -57,7 +44,6 @@ impl Offer {
 pub(in crate::commands) struct Written<'a> {
     /// Their revisions, and keys that cover them.
     scope: Scope<'a>,
-    keys: u64,
     /// Whether a further transaction may be stored.
     is_in_doubt: bool,
 }
@@ -74,186 +60,127 @@ impl<'a> Written<'a> {
         scope.target.revisions.clone_from(&progress.revisions);
         progress.revision().map(|_| Self {
             scope,
-            keys: progress.written + progress.deleted,
             is_in_doubt: progress.is_in_doubt(),
         })
     }
 
-    /// Returns how to revert the writes.
+    /// Returns a single write. The scope has all of its keys.
+    pub(in crate::commands) fn at(mut scope: Scope<'a>, revision: Revision) -> Self {
+        scope.target.revisions = vec![revision..=revision];
+        Self {
+            scope,
+            is_in_doubt: false,
+        }
+    }
+
+    /// Returns a single write of these keys, or of keys with these prefixes.
+    pub(in crate::commands) fn of_keys(
+        namespace: &'a str,
+        keys: &[Bytes],
+        revision: Revision,
+    ) -> Self {
+        Self::at(
+            Scope::new(namespace, None, Some(&common_prefix(keys))),
+            revision,
+        )
+    }
+
+    /// Returns how to revert writes whose replies had no way back, such as those of a transfer.
     pub(in crate::commands) async fn offer(
-        mut self,
+        self,
         client: &Client,
         invocation: &Invocation,
     ) -> Option<Offer> {
-        // A refused request would accuse the user in the audit log. The grants may cover each key, but not their common
-        // prefix.
-        let sender = client.read(WhoAmI, Consistency::Linearizable).await.ok();
-        let (namespace, first) = (
-            self.scope.namespace,
-            *self.scope.target.revisions.first()?.start(),
+        let first = *self.scope.target.revisions.first()?.start();
+        let way_back = read_way_back(self.scope.namespace, first, client).await;
+        Some(self.offer_with(way_back.as_ref().ok(), invocation.program()))
+    }
+
+    /// Prints the [offer](Self::offer), unless the namespace keeps no history.
+    pub(in crate::commands) async fn print_offer(self, client: &Client, invocation: &Invocation) {
+        if invocation.output.is_quiet() {
+            return;
+        }
+        match self.offer(client, invocation).await {
+            None | Some(Offer::NoHistory) => {}
+            Some(offer) => offer.print(&invocation.output),
+        }
+    }
+
+    /// Prints the way back from a reply. The undo of a single key is obvious, so that gets a note only if there is none.
+    pub(in crate::commands) fn print_way_back(
+        self,
+        way_back: &WayBack,
+        is_obvious: bool,
+        invocation: &Invocation,
+    ) {
+        let is_lost = matches!(
+            way_back.retention,
+            Retention::Dropped | Retention::NoHistory
         );
-        let widest = sender.as_ref().map(|sender| widest(&self.scope, sender));
-        if let Some((sender, widest)) = sender.as_ref().zip(widest.as_ref())
-            && !self
-                .scope
-                .target
-                .prefixes()
-                .all(|prefix| sender.may_write(namespace, prefix))
-        {
-            self.scope = widest.clone();
+        if is_lost || !is_obvious {
+            let offer = self.offer_with(Some(way_back), invocation.program());
+            offer.print(&invocation.output);
         }
+    }
 
-        // The leader is about to trim a history that exceeds its size. A dry run would still find the changes.
-        let may_ask = self.keys > 1 && sender.is_some_and(|sender| sender.may_describe(namespace));
-        if may_ask && let Ok(Some(history)) = client.namespace(namespace).describe_history().await {
-            if history
-                .reach
-                .map_or(history.oldest, |reach| reach.oldest.max(history.oldest))
-                >= first
-            {
-                return Some(Offer::Warning(NOT_KEPT.to_owned()));
-            }
-            if self.keys > MAX_CHECKED {
-                let command = self.command("", client, invocation).await;
-                return Some(Offer::Undo(format!(
-                    "to revert this{}, try: {command}",
-                    self.except(0)
-                )));
-            }
+    /// Returns how to revert the writes. If the way back is unknown, the undo itself tells whether it can run.
+    fn offer_with(mut self, way_back: Option<&WayBack>, program: &str) -> Offer {
+        if let Some(way_back) = way_back {
+            self.fit_into(&way_back.writable);
         }
-
-        // A key may only move back together with another one, which is outside of the scope.
-        let mut preview = preview(&self.scope, client, invocation).await;
-        if let (Ok(narrow), Some(widest)) = (&preview, widest)
-            && narrow.effects.skipped > 0
-            && let Ok(whole) = self::preview(&widest, client, invocation).await
-            && whole.effects.skipped < narrow.effects.skipped
-        {
-            (self.scope, preview) = (widest, Ok(whole));
-        }
-
-        let options = match preview {
-            Err(Error::UndoConflict { .. }) => "--keep-newer",
-            _ => "",
+        let command = self.scope.command(program, "undo", "");
+        let purpose = match self.is_in_doubt {
+            true => "to revert this, except for the last transaction",
+            false => "to revert this",
         };
-        let command = self.command(options, client, invocation).await;
-        self.judge(preview, &command)
-    }
 
-    /// Returns the undo. It joins the revisions into one range, if nobody else has changed its keys between them.
-    async fn command(&self, options: &str, client: &Client, invocation: &Invocation) -> String {
-        let mut scope = self.scope.clone();
-        if let own @ [first, .., last] = &self.scope.target.revisions[..] {
-            let gaps = own
-                .windows(2)
-                .map(|pair| pair[0].end() + 1..=pair[1].start() - 1);
-            let between = scope.target.clone().of_revisions(gaps);
-            let others = client
-                .namespace(scope.namespace)
-                .history_of(between)
-                .limit(1)
-                .await;
-            if others.is_ok_and(|page| page.changes.is_empty() && page.next.is_none()) {
-                scope.target.revisions = vec![*first.start()..=*last.end()];
+        match way_back.map(|way_back| way_back.retention) {
+            Some(Retention::Kept) | None => Offer::Undo(format!("{purpose}: {command}")),
+            Some(Retention::AtRisk) => {
+                Offer::Warning(format!("{AT_RISK}; {purpose}, try at once: {command}"))
             }
-        }
-        scope.command(invocation.program(), "undo", options)
-    }
-
-    /// Returns the clause for what the undo leaves out.
-    fn except(&self, skipped: u64) -> String {
-        let keys = (skipped > 0).then(|| counted(skipped, "key"));
-        let doubt = self.is_in_doubt.then(|| "the last transaction".to_owned());
-        match &Vec::from_iter(keys.into_iter().chain(doubt))[..] {
-            [] => String::new(),
-            parts => format!(", except for {}", parts.join(" and ")),
+            Some(Retention::Dropped) => {
+                Offer::Warning("this cannot be undone: the history could not keep it".to_owned())
+            }
+            Some(Retention::NoHistory) => Offer::NoHistory,
         }
     }
 
-    /// Returns what can be promised of an undo with this preview.
-    fn judge(&self, preview: Result<UndoPreview, Error>, command: &str) -> Option<Offer> {
-        let warning = match preview {
-            Ok(preview) => match (changed(&preview.effects), preview.effects.skipped) {
-                (0, 0) => return None,
-                (0, _) => "this cannot be undone: none of the keys can be restored".to_owned(),
-                (_, skipped) if preview.is_at_risk => {
-                    format!(
-                        "{AT_RISK}; to revert this{}, try at once: {command}",
-                        self.except(skipped)
-                    )
-                }
-                (_, skipped) => {
-                    return Some(Offer::Undo(format!(
-                        "to revert this{}: {command}",
-                        self.except(skipped)
-                    )));
-                }
-            },
-            Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
-            Err(Error::RevisionUnavailable { .. }) => NOT_KEPT.to_owned(),
-            Err(Error::UndoConflict { later, .. }) => {
-                format!(
-                    "this cannot be undone as a whole: revision {later} changed a key again; to revert the rest: {command}"
-                )
-            }
-            Err(Error::ValueNotKept { key, .. }) => {
-                format!(
-                    "this cannot be undone as a whole: the old value of {} is not kept",
-                    quote(key)
-                )
-            }
-            Err(error) => {
-                let failure = Failure::from(error);
-                let problem = match failure.exit() {
-                    Exit::LIMIT => "an undo would fail now",
-                    _ => "cannot check the history",
-                };
-                format!(
-                    "{problem} ({}); to revert this later, try: {command}",
-                    failure.cause()
-                )
-            }
-        };
-        Some(Offer::Warning(warning))
+    /// Replaces the keys of the scope by the `writable` prefixes, if those do not cover it.
+    ///
+    /// Grants may cover each key, but not their common prefix. The revisions keep the undo to the same changes.
+    fn fit_into(&mut self, writable: &[Bytes]) {
+        let target = &mut self.scope.target;
+        let is_covered = |prefix: &[u8]| writable.iter().any(|granted| prefix.starts_with(granted));
+        if !target.prefixes().all(is_covered) {
+            let globs = writable.iter().map(|prefix| glob::of_prefix(prefix));
+            *target = ChangeSelection::matching(globs).of_revisions(target.revisions.clone());
+        }
     }
 }
 
-/// Previews the undo of a scope as its command would.
-async fn preview(
-    scope: &Scope<'_>,
+/// Asks for the way back from the writes since the revision `first`.
+async fn read_way_back(
+    namespace: &str,
+    first: Revision,
     client: &Client,
-    invocation: &Invocation,
-) -> Result<UndoPreview, Error> {
-    let mut undo = Undo::new(scope.clone(), Changes::Listed, None);
-    if let [only] = &scope.target.revisions[..]
-        && only.start() == only.end()
-    {
-        undo.scope.target.revisions.clear();
-        undo.changes = Changes::Revision(Some(*only.start()));
+) -> Result<WayBack, Error> {
+    // A refused request would accuse the user in the audit log.
+    let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
+    if !sender.may_describe(namespace) {
+        return Ok(WayBack::new(namespace, Retention::Kept, &sender));
     }
-    Ok(undo.plan(client, invocation).await?.preview)
-}
 
-/// Returns the revisions of a scope with all keys that a user may write.
-fn widest<'a>(scope: &Scope<'a>, sender: &Sender) -> Scope<'a> {
-    let namespace = scope.namespace;
-    let mut prefixes = Vec::new();
-    for grant in &sender.grants {
-        if let Grant::Write(granted) = grant
-            && granted.reaches(namespace)
-        {
-            prefixes.push(granted.prefix().as_bytes());
+    // The reach leaves out the changes that the leader is about to trim.
+    let retention = match client.namespace(namespace).describe_history().await? {
+        Some(history) if history.reach.map_or(history.oldest, |reach| reach.oldest) < first => {
+            Retention::Kept
         }
-    }
-    prefixes.sort_unstable();
-    prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
-
-    let mut target = match sender.may_write(namespace, b"") {
-        true => Scope::new(namespace, None, None).target,
-        false => ChangeSelection::matching(prefixes.into_iter().map(glob::of_prefix)),
+        Some(_) => Retention::Dropped,
+        None => Retention::NoHistory,
     };
-    target.revisions.clone_from(&scope.target.revisions);
-    Scope { namespace, target }
+    Ok(WayBack::new(namespace, retention, &sender))
 }
 
 /// Offers to revert a revision that changed these keys, or keys with these prefixes.
@@ -264,32 +191,8 @@ pub(crate) async fn revert_keys(
     client: &Client,
     invocation: &Invocation,
 ) {
-    let scope = Scope::new(namespace, None, Some(&common_prefix(keys)));
-    revert(scope, revision, client, invocation).await;
-}
-
-/// Prints the command that reverts a revision, or why a history that is on does not allow it.
-pub(super) async fn revert(
-    mut scope: Scope<'_>,
-    revision: Revision,
-    client: &Client,
-    invocation: &Invocation,
-) {
-    // Scripts do not wait for the check.
-    if invocation.output.is_quiet() {
-        return;
-    }
-
-    scope.target.revisions = vec![revision..=revision];
-    let written = Written {
-        scope,
-        keys: 1,
-        is_in_doubt: false,
-    };
-    match written.offer(client, invocation).await {
-        None | Some(Offer::NoHistory) => {}
-        Some(offer) => offer.print(&invocation.output),
-    }
+    let written = Written::of_keys(namespace, keys, revision);
+    written.print_offer(client, invocation).await;
 }
 
 /// Returns the longest common prefix that fits into an argument, and does not end within a character.
@@ -337,21 +240,25 @@ mod tests {
     }
 
     #[test]
-    fn an_undo_at_risk_is_not_promised() {
-        let mut preview = UndoPreview::default();
-        preview.effects.restored = 1;
-        let scope = Scope::new("app", None, None);
-        let written = Written {
-            scope,
-            keys: 1,
-            is_in_doubt: true,
+    fn an_offer_stays_within_the_grants_and_promises_only_what_is_kept() {
+        let offer = |retention, writable: &[&'static str]| {
+            let way_back = WayBack {
+                namespace: "app".to_owned(),
+                retention,
+                writable: writable.iter().copied().map(Bytes::from).collect(),
+            };
+            let written = Written::of_keys("app", &["a/b/1".into(), "a/c/1".into()], 7);
+            written.offer_with(Some(&way_back), "raftctl")
         };
-        let offer = |preview: &UndoPreview| written.judge(Ok(preview.clone()), "undo").unwrap();
-        assert!(
-            matches!(offer(&preview), Offer::Undo(text) if text == "to revert this, except for the last transaction: undo")
-        );
 
-        preview.is_at_risk = true;
-        assert!(matches!(offer(&preview), Offer::Warning(_)));
+        assert_eq!(
+            offer(Retention::Kept, &["a"]).text(),
+            "to revert this: raftctl undo app --prefix a/ --revision 7"
+        );
+        assert_eq!(
+            offer(Retention::Kept, &["a/b/", "a/c/"]).text(),
+            "to revert this: raftctl undo app --glob 'a/b/*' --glob 'a/c/*' --revision 7"
+        );
+        assert!(matches!(offer(Retention::AtRisk, &[""]), Offer::Warning(_)));
     }
 }

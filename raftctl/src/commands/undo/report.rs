@@ -10,10 +10,10 @@ use common::{
 };
 use futures::StreamExt;
 
-use super::{Invocation, Scope};
+use super::Scope;
 use crate::{
     operations::{
-        types::{lookout::Change, past::Reader},
+        types::past::Reader,
         undo::{self, changed},
     },
     output::{
@@ -34,22 +34,6 @@ const SAMPLE_TIME: Duration = Duration::from_secs(10);
 
 /// How an undo changes the values of some keys.
 pub(super) type Sample = HashMap<Bytes, Vec<Line>>;
-
-/// Notes the maps and lists that the undo of a single key has changed.
-pub(super) async fn note_shapes(
-    namespace: &str,
-    reply: &UndoReply,
-    client: &Client,
-    invocation: &Invocation,
-) {
-    let (key, change) = match first_keys(reply).next().filter(|_| changed(reply) == 1) {
-        Some((key, UndoEffect::Recreate)) => (key.clone(), Change::Created(key.clone())),
-        Some((key, UndoEffect::Delete)) => (key.clone(), Change::Deleted(key.clone())),
-        _ => return,
-    };
-    let lookout = invocation.look_out(client, namespace, &[key]).await;
-    invocation.report(lookout, reply.revision, &[change]).await;
-}
 
 /// Returns how an undo changes its first keys: from the later of two states back to the earlier one. The preview also
 /// works without it.

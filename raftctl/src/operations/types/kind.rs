@@ -1,4 +1,4 @@
-//! Names the type of a value, for `get --meta`, diffs, notices and the dashboard.
+//! Names the type of a value, for `get --meta`, diffs and the dashboard.
 //!
 //! The [`Kind`] of a value follows from its bytes and from the type that is stored with it, if there is one. For
 //! example, `8080` is text, unless its stored type is `json`. Then it is a number.
@@ -195,6 +195,11 @@ impl Edited {
             warning,
         }
     }
+}
+
+/// Returns whether a value is a scalar that YAML does not read as a string, such as `no` or a date.
+pub(crate) fn is_yaml_scalar(value: &[u8]) -> bool {
+    !value.is_empty() && str::from_utf8(value).is_ok_and(shape::is_literal)
 }
 
 /// Returns whether a value is text, or the start of a text if it was cut.

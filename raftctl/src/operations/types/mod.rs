@@ -1,9 +1,7 @@
-//! The types of values and the shapes of settings: what they are, and how a write changes them.
+//! The types of values, now and in the past.
 
 pub(crate) mod kind;
-pub(crate) mod lookout;
 pub(crate) mod past;
-mod shape;
 
 use bytes::Bytes;
 use common::{

@@ -12,10 +12,8 @@ use super::{
     Preview, Question, Sent, inform,
     selection::{Census, Guards, OUTDATED, Purpose, Selection, per_request},
     undo::Action,
-    value::{look_out, show_notices},
 };
 use crate::{
-    operations::types::lookout::Change,
     output::Failure,
     tui::{Dashboard, text::counted, widgets::dialog::Dialog},
     waiting::patience::for_many_keys,
@@ -144,35 +142,23 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     it.undoable.begin(namespace);
 
     // Run the steps in order, and stop at the first failure. `done` has the number of keys and the revision of each
-    // step that has deleted something. The lookout reports changes of shape around `keys`.
-    let named = |target: &WatchTarget| match target {
-        WatchTarget::Key(key) => Some(key.clone()),
-        WatchTarget::Prefix(prefix) => Change::folder(prefix),
-    };
-    let keys = Vec::from_iter(selection.targets.iter().filter_map(named));
-    let namespace = namespace.clone();
+    // step that has deleted something.
     let delete = async move {
-        let lookout = look_out(&client, &namespace, &keys).await;
-
         let mut done: Vec<(u64, Revision)> = Vec::new();
         for step in steps {
             match step.run(&client).await {
                 Ok((0, _)) => {}
                 Ok(step) => done.push(step),
-                Err(stop) => return (done, Vec::new(), Some(stop)),
+                Err(stop) => return (done, Some(stop)),
             }
         }
-
-        let changes = Change::deletes(&keys, done.iter().map(|it| it.0).sum());
-        let revision = done.last().map_or(0, |it| it.1);
-        let notices = lookout.notices(revision, &changes).await;
-        (done, notices, None)
+        (done, None)
     };
 
     let requests = &mut it.shared.requests;
     Ok(Some(requests.run_with_id(
         delete,
-        move |it, id, (done, notices, stop)| {
+        move |it, id, (done, stop)| {
             // Each step has its own revision, so each is a separate action to undo.
             let mut deleted = 0;
             for &(keys, revision) in &done {
@@ -206,7 +192,6 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
             };
 
             on_deleted(it, id, result);
-            show_notices(it, &notices);
         },
     )))
 }

@@ -1,20 +1,17 @@
 //! Writes a value that was typed or edited.
 
-use std::{rc::Rc, slice};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use common::{
-    Client, Error, Rejection,
-    protocol::TypedPut,
+    Error, Rejection,
+    protocol::{ReportedWrite, TypedPut},
     types::{Condition, Lifetime, Put, ValueType, WatchTarget},
 };
 
-use super::{Preview, field, inform, open, open_with, optional_ttl, undo::Action};
+use super::{Preview, field, open, open_with, optional_ttl, undo::Action};
 use crate::{
-    operations::types::{
-        kind::Edited,
-        lookout::{Change, Lookout, Notice, WriteTarget},
-    },
+    operations::types::kind::{Edited, is_yaml_scalar},
     output::diff::Line,
     tui::{
         Dashboard,
@@ -145,30 +142,28 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
     let action = Action::new(title, &put.namespace, target);
     it.undoable.begin(&put.namespace);
 
-    // The lookout starts before the put, so that it can report changes of types, shapes and TTLs.
+    // A put keeps the type of its key. The dialog of an edit has already chosen the type.
     let client = it.shared.requests.client.clone();
     let request = async move {
-        let lookout = look_out(&client, &put.namespace, slice::from_ref(&put.key)).await;
         let typed = TypedPut { put, value_type };
-        let reply = client.put_typed(typed.clone()).await?;
-        let change = match verb {
-            Verb::Put => Some(Change::put(typed, reply.version)),
-            // The dialog of an edit has already warned of a change of the type, so report only a new key.
-            Verb::Edit => Change::if_created(&typed.put.key, reply.version),
+        if verb == Verb::Edit {
+            return client.put_typed(typed).await;
+        }
+        let write = ReportedWrite::Put {
+            is_yaml_scalar: is_yaml_scalar(&typed.put.value),
+            typed,
         };
-        let notices = lookout.notices(reply.revision, change.as_slice()).await;
-        Ok((reply, notices))
+        client.write_reported(write).await?.put().cloned()
     };
 
     it.shared
         .requests
         .run_with_id(request, move |it, id, result| match result {
-            Ok((reply, notices)) => {
+            Ok(reply) => {
                 let (revision, version) = (reply.revision, reply.version);
                 it.undoable.push(action.at(revision));
                 let text = format!("put {name}  revision {revision}  version {version}");
                 it.on_changed(id, Ok(text));
-                show_notices(it, &notices);
             }
             // After a conflict, a put asks again. An edit takes the next arm, and gets its own dialog, which keeps the
             // text.
@@ -180,35 +175,6 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
                 it.on_changed(id, Err(error));
             }
         })
-}
-
-/// Starts to look out for changes of types and shapes by a write of these keys.
-pub(super) async fn look_out(client: &Client, namespace: &str, keys: &[Bytes]) -> Lookout {
-    let target = WriteTarget {
-        client: client.clone(),
-        namespace: namespace.to_owned(),
-        has_token: true,
-        program: "raftctl".to_owned(),
-    };
-    Lookout::start(target, keys).await
-}
-
-/// Shows the types, shapes and TTLs that a write has changed.
-pub(super) fn show_notices(it: &mut Dashboard, notices: &[Notice]) {
-    let Some(first) = notices.first() else {
-        return;
-    };
-    // The user may have opened another dialog since.
-    if it.overlay.is_some() {
-        return it.shared.show_error(&first.text);
-    }
-    let warnings = Vec::from_iter(notices.iter().map(|it| format!("! {}", it.text)));
-    let advice = "The change is made. To undo it, close this and press u.".to_owned();
-    inform(
-        it,
-        "Type, shape or TTL changed",
-        (advice, warnings.join("\n")),
-    );
 }
 
 fn edited(edit: &Edit) -> Edited {
