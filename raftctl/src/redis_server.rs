@@ -3,12 +3,20 @@
 use std::{collections::BTreeMap, env, time::Duration};
 
 use redis::{Client, Connection, IntoConnectionInfo, RedisError, RedisResult, cmd};
+use regex::Regex;
 
 use crate::output::{Exit, Failure};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The form of a URL. The library would ignore a query and a fragment, and take an empty port for the default. A `/`, `?`
+/// or `#` in a password would turn a part of it into the host.
+const URL: &str = r"(?x) ^ redis://
+    ( [^/?\#\t\r\n]* @ )?
+    ( \[ [^\]]+ \] | [^/?\#@:\s]+ ) ( : [0-9]+ )?
+    ( / [0-9]+ )? /? $";
 
 /// A database of a server.
 pub(crate) struct Server {
@@ -23,26 +31,34 @@ impl Server {
     /// Parses a URL. Without a password in it, `REDISCLI_AUTH` counts, as for `redis-cli`.
     ///
     /// # Errors
-    /// If it is not a URL of Redis.
+    /// If it is not a URL of Redis, or has a part that would be ignored.
     pub(crate) fn parse(url: &str) -> Result<Self, Failure> {
         let invalid = || {
             Failure::usage(
                 "the URL is not supported",
-                "use redis://[USER@]HOST[:PORT][/DB], without TLS, and put the password into REDISCLI_AUTH",
+                "use redis://[USER@]HOST[:PORT][/DB], without TLS or options after ?, and put the password into REDISCLI_AUTH",
             )
         };
-        let rest = url.strip_prefix("redis://").ok_or_else(invalid)?;
-        // These would turn a part of the password into the host.
-        let credentials = rest.rsplit_once('@').unwrap_or_default().0;
-        if credentials.contains(['/', '?', '#']) {
+        if !Regex::new(URL).expect("a valid pattern").is_match(url) {
             return Err(invalid());
         }
+
         let mut info = url.into_connection_info().map_err(|_| invalid())?;
         let settings = info.redis_settings().clone();
         let name = format!("redis://{}/{}", info.addr(), settings.db());
         if let (None, Ok(password)) = (settings.password(), env::var("REDISCLI_AUTH")) {
             info = info.set_redis_settings(settings.set_password(password));
         }
+
+        // Without a password, the library does not log in, so the default user would run the commands.
+        let settings = info.redis_settings();
+        if settings.username().is_some() && settings.password().is_none() {
+            return Err(Failure::usage(
+                "the URL names a user, but there is no password",
+                "put the password into REDISCLI_AUTH; the default user needs no name in the URL",
+            ));
+        }
+
         let client = Client::open(info).map_err(|_| invalid())?;
         Ok(Self {
             client,
@@ -74,14 +90,15 @@ impl Server {
             _ => (error.code().unwrap_or(error.category()), error.to_string()),
         };
 
-        // A server that does not know a command repeats its arguments.
+        // A server that does not know a command repeats its arguments, which may be values or the password.
+        let cause = cause.split(", with args").next().unwrap_or_default();
         let settings = self.client.get_connection_info().redis_settings();
         let has_password = settings
             .password()
             .is_some_and(|password| cause.contains(password));
         let message = format!(
             "cannot {action}: {}",
-            if has_password { kind } else { &cause }
+            if has_password { kind } else { cause }
         );
 
         let hint = match kind {
@@ -109,4 +126,34 @@ pub(crate) fn info(redis: &mut Connection, section: &str) -> BTreeMap<String, St
 /// Returns the number of keys that the server has evicted since its start, if it tells that.
 pub(crate) fn evicted(redis: &mut Connection) -> Option<u64> {
     info(redis, "stats").get("evicted_keys")?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_url_is_ignored() {
+        let accepted = [
+            ("host", "host:6379/0"),
+            ("host:7000/", "host:7000/0"),
+            ("ada:p@ss%2F@host/2/", "host:6379/2"),
+            (":secret@[::1]:7000/15", "::1:7000/15"),
+        ];
+        for (rest, name) in accepted {
+            let server = Server::parse(&format!("redis://{rest}")).unwrap();
+            assert_eq!(server.name, format!("redis://{name}"));
+        }
+
+        let refused =
+            "h?db=2 h/1?ssl=true h#2 h/db2 h/-1 h/1/../2 h:/1 h:1,g:2 :1/2@h :a#b@h secret@h";
+        for rest in refused.split(' ') {
+            let failure = Server::parse(&format!("redis://{rest}")).err();
+            assert_eq!(
+                failure.map(|failure| failure.exit()),
+                Some(Exit::USAGE),
+                "{rest}"
+            );
+        }
+    }
 }

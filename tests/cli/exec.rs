@@ -116,7 +116,15 @@ async fn a_program_restarts_once_per_change_and_outlives_the_cluster() {
     let script = r#"trap 'echo alive' USR1; trap 'exit 7' TERM; echo "$A$B"
         while :; do sleep 0.05; done"#;
     let line = [
-        "exec", "default", "app/", "--watch", "--", "sh", "-c", script,
+        "exec",
+        "default",
+        "app/",
+        "--watch",
+        "--allow-empty",
+        "--",
+        "sh",
+        "-c",
+        script,
     ];
     let mut exec = Running::start(&reader(&cluster, 0), &line);
     exec.prints("11\n").await;
@@ -166,24 +174,23 @@ async fn a_program_can_get_a_signal_instead_of_a_restart() {
 }
 
 #[tokio::test]
-async fn a_program_can_require_keys() {
+async fn a_program_keeps_its_last_good_configuration() {
     let (_cluster, raftctl, direct) = single().await;
-    let line = ["exec", "default", "app/", "--require-keys"];
-    let run = || raftctl.run(&[&line[..], &["--", "echo", "started"]].concat());
-    let error = "error: there are no keys\nhint: check the namespace and the prefix\n";
-    run().is(3, "", error);
-    put(&direct, "app/path", "/elsewhere").await;
-    let skipped = run();
-    assert_eq!((skipped.code, skipped.text()), (3, String::new()));
-    assert!(skipped.stderr.contains("all keys are skipped"));
-
     put(&direct, "app/a", "1").await;
-    let command = ["--watch", "--", "sh", "-c", r#"echo "$A"; exec sleep 300"#];
-    let exec = Running::start(&raftctl, &[&line[..], &command].concat());
+    let script = r#"echo "$A"; exec sleep 300"#;
+    let line = [
+        "exec", "default", "app/", "--watch", "--", "sh", "-c", script,
+    ];
+    let exec = Running::start(&raftctl, &line);
     exec.prints("1\n").await;
     done(&raftctl, "del default --prefix app/ --yes");
     exec.notes("the last configuration stays in use: there are no keys")
         .await;
+    put(&direct, "app/path", "/elsewhere").await;
     put(&direct, "app/a", "2").await;
-    exec.prints("1\n2\n").await;
+    exec.notes("stays in use: cannot use key \"app/path\"")
+        .await;
+    done(&raftctl, "put default app/a 3");
+    done(&raftctl, "del default app/path");
+    exec.prints("1\n3\n").await;
 }

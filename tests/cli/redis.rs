@@ -10,9 +10,9 @@ use std::{
 use ::redis::{Cmd, Connection, Value, cmd};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-use super::single;
+use super::{exec::Running, single};
 use crate::harness::{
-    cluster::{Cluster, free_port},
+    cluster::{Cluster, Raftctl, free_port},
     redis_server::Redis,
     resp::{Client, command},
     skip,
@@ -266,7 +266,7 @@ async fn the_dry_run_knows_the_commands_of_the_daemon() {
 
 /// A member stands in for Redis.
 #[tokio::test]
-async fn an_export_overwrites_nothing_unasked_and_names_what_it_leaves_out() {
+async fn an_export_overwrites_nothing_unasked_and_leaves_nothing_out() {
     let (cluster, raftctl, _) = single().await;
     let mut client = Client::connect(cluster.address(0));
     client.run(
@@ -276,14 +276,19 @@ async fn an_export_overwrites_nothing_unasked_and_names_what_it_leaves_out() {
     let export =
         |more: &[&str]| raftctl.run(&[&["export", "default", &url, "-o", "plain"], more].concat());
 
-    let refused = export(&[]);
+    let unfit = export(&["--on-conflict", "overwrite"]);
+    assert!(
+        unfit.code == 1 && unfit.stderr.contains("key \"filter\""),
+        "{unfit:?}"
+    );
+    let refused = export(&["--skip-unfit"]);
     assert!(
         refused.code == 4 && refused.stderr.contains("key \"b\" exists in Redis"),
         "{refused:?}"
     );
     assert_eq!(client.run("KEYS *"), "[b c]");
 
-    let skipping = export(&["--on-conflict", "skip"]);
+    let skipping = export(&["--on-conflict", "skip", "--skip-unfit"]);
     assert!(
         skipping.text().starts_with("1\t") && skipping.text().ends_with("\t3\n"),
         "{skipping:?}"
@@ -297,13 +302,59 @@ async fn an_export_overwrites_nothing_unasked_and_names_what_it_leaves_out() {
         "[a b c]; [new old old]; -1"
     );
 
-    assert_eq!(export(&["--on-conflict", "overwrite"]).code, 0);
+    assert_eq!(
+        export(&["--on-conflict", "overwrite", "--skip-unfit"]).code,
+        0
+    );
     assert_eq!(
         client.run("KEYS *; LRANGE b 0 -1; TTL b; GET c"),
         "[a b c]; [new]; -1; new"
     );
     assert!((800..=900).contains(&client.run("TTL c").parse().expect("TTL")));
     assert_eq!(export(&["--format", "env"]).code, 2);
+}
+
+/// A member stands in for Redis. A relay holds the first keys back until the leader of the source is gone.
+#[tokio::test]
+async fn an_export_keeps_its_revision_when_the_leader_dies() {
+    let (mut cluster, old) = (Cluster::start(&[]).await, Cluster::single(&[]).await);
+    let raftctl = Raftctl::new(&cluster.endpoints());
+    let line = |number| format!("{{\"key\":\"k{number:04}\",\"value\":\"first\"}}\n");
+    let lines = String::from_iter((0..9000).map(line));
+    raftctl
+        .run_with_input(lines.as_bytes(), &["-q", "import", "default"])
+        .prints("");
+
+    let relay = TcpListener::bind("127.0.0.1:0").expect("port");
+    let url = format!("redis://{}", relay.local_addr().expect("address"));
+    let mut export = Running::start(&raftctl, &["export", "default", &url, "--timeout", "30s"]);
+    let (mut client, _) = relay.accept().expect("connection");
+    let mut server = TcpStream::connect(old.address(0)).expect("connection");
+    let clone = |stream: &TcpStream| stream.try_clone().expect("clone");
+    let (mut replies, mut back) = (clone(&server), clone(&client));
+    thread::spawn(move || io::copy(&mut replies, &mut back));
+
+    let mut request = [0; 4096];
+    loop {
+        let length = client.read(&mut request).expect("request");
+        assert!(length > 0, "{}", export.stderr());
+        server.write_all(&request[..length]).expect("request");
+        if String::from_utf8_lossy(&request[..length]).contains("first") {
+            break;
+        }
+    }
+
+    let leader = cluster.leader().await;
+    let space = cluster.client().await.namespace("default");
+    space.put("k8999", "later").await.expect("put");
+    cluster.member(leader).kill();
+    thread::spawn(move || io::copy(&mut client, &mut server));
+
+    assert_eq!(export.exit_code().await, Some(0), "{}", export.stderr());
+    assert_eq!(
+        Client::connect(old.address(0)).run("DBSIZE; GET k8999"),
+        "9000; first"
+    );
 }
 
 #[tokio::test]
@@ -330,7 +381,7 @@ async fn a_full_redis_gets_no_part_of_a_collection() {
 
 #[tokio::test]
 #[ignore = "test-all: needs redis-server"]
-async fn an_export_names_each_key_that_redis_evicts() {
+async fn an_export_fails_if_redis_evicts_a_key() {
     let (cluster, raftctl, _) = single().await;
     let settings = ["--maxmemory", "4mb", "--maxmemory-policy", "volatile-lru"];
     let Some((server, _)) = Redis::start(cluster.directory(), &settings).await else {
@@ -356,10 +407,10 @@ async fn an_export_names_each_key_that_redis_evicts() {
     let mut redis = Client::connect(&address);
     let failed = export();
     assert!(
-        failed.code == 9 && failed.stderr.contains("key \"jobs\" is not exported"),
+        failed.code == 9 && failed.stderr.contains("evicted key \"jobs\""),
         "{failed:?}"
     );
-    assert_eq!(redis.run("KEYS *"), "[last]");
+    assert_eq!(redis.run("KEYS jobs*"), "[]");
 
     client.run("DEL jobs");
     let pages = Vec::from_iter((0..70).map(|number| format!("page{number}")));
@@ -370,16 +421,10 @@ async fn an_export_names_each_key_that_redis_evicts() {
     };
     client.pipeline(&Vec::from_iter(pages.iter().map(set)));
 
-    let said = export().stderr;
-    for page in &pages {
-        let is_named = said.contains(&format!("key \"{page}\" was exported, but"));
-        assert_eq!(
-            is_named,
-            redis.run(&format!("EXISTS {page}")) == "0",
-            "{page}: {said}"
-        );
-    }
-    assert!(said.contains("Redis has evicted"), "{said}");
+    let failed = export();
+    let named = failed.stderr.split('"').nth(1).expect("a key");
+    assert_eq!(failed.code, 9, "{failed:?}");
+    assert_eq!(redis.run(&format!("EXISTS {named}")), "0", "{failed:?}");
 }
 
 #[tokio::test]
@@ -400,7 +445,7 @@ async fn a_check_that_redis_refuses_is_reported() {
             &format!("redis://app:secret@{address}/{database}"),
         ]);
         assert!(
-            run.code == 0 && run.stderr.contains("refuses INFO"),
+            run.code == 0 && run.stderr.contains("refuses INFO") == (way == "import"),
             "{run:?}"
         );
     }

@@ -175,7 +175,7 @@ async fn commands_can_wait_for_the_cluster() {
     let mut impatient = start(&raftctl, "lock default a --wait-for-cluster 100ms");
     assert_ne!(impatient.exit_code().await, Some(0));
     let lines = [
-        "exec default --watch",
+        "exec default --watch --allow-empty",
         "lock default a",
         "elect default b v",
         "register default c v",

@@ -96,7 +96,7 @@ async fn a_server_gets_one_sigterm_through_any_start_script() {
         r#"trap 'kill $!; sleep 0.1; exit' TERM; sh -c "$0" & wait"#,
         // npm signals only a shell, which does not forward.
         r#"trap 'kill $!; wait' TERM; sh -c 'sh -c "$0"; exit' "$0" & wait"#,
-        r#"exec "$1" exec default none/ --watch -- sh -c "$0""#,
+        r#"exec "$1" exec default none/ --watch --allow-empty -- sh -c "$0""#,
         // These keep the signal for themselves.
         r#"trap exit TERM; sh -c "$0" & wait"#,
         r#"trap exit TERM; sh -c "$0""#,
@@ -119,7 +119,10 @@ async fn a_server_gets_one_sigterm_through_any_start_script() {
         running.exit_code().await;
         assert_eq!(running.stdout(), "up\nsignals 1\n", "{line}: {script}");
     };
-    let lines = ["exec default #/ --watch", "register default web# a"];
+    let lines = [
+        "exec default #/ --watch --allow-empty",
+        "register default web# a",
+    ];
     let cases = scripts
         .iter()
         .enumerate()
@@ -147,7 +150,7 @@ async fn no_process_survives_its_command() {
     let (_cluster, raftctl, _) = single().await;
     // As after `su`, only its adoption tells where this daemon comes from.
     let script = "(ulimit -x unlimited; setsid sleep 300 & echo $!); kill -USR1 $$";
-    for line in ["exec default --watch", "lock default job"] {
+    for line in ["exec default --watch --allow-empty", "lock default job"] {
         let mut running = start(&raftctl, line, script);
         assert_eq!(running.exit_code().await, Some(128 + libc::SIGUSR1));
         assert!(test_kill_process(ids(&running, 1).await[0]).is_err());
@@ -198,7 +201,15 @@ async fn no_process_survives_a_nested_raftctl() {
     let mut outer = raftctl.command();
     let inner = outer.get_program().to_owned();
     outer.args(["lock", "default", "job", "--"]).arg(inner);
-    outer.args(["exec", "default", "--watch", "--", "bash", "-c"]);
+    outer.args([
+        "exec",
+        "default",
+        "--watch",
+        "--allow-empty",
+        "--",
+        "bash",
+        "-c",
+    ]);
     let outer = Running::spawn(outer.arg(format!("{ELUSIVE} wait")));
     let all = ids(&outer, 4).await;
     outer.send(Signal::KILL);
@@ -210,7 +221,15 @@ async fn other_children_of_raftctl_are_left_alone() {
     let (_cluster, raftctl, _) = single().await;
     let entry = r#"sleep 300 & echo $!; exec "$@""#;
     let mut command = wrapped(&["sh", "-c", entry, "sh"], &raftctl);
-    command.args(["exec", "default", "--watch", "--", "sh", "-c"]);
+    command.args([
+        "exec",
+        "default",
+        "--watch",
+        "--allow-empty",
+        "--",
+        "sh",
+        "-c",
+    ]);
     let mut exec = Running::spawn(command.arg("setsid sleep 300 & echo $!"));
     assert_eq!(exec.exit_code().await, Some(0));
     let all = ids(&exec, 2).await;
@@ -226,7 +245,10 @@ async fn signals_reach_the_command() {
         r#"for name in {names}; do trap "echo $name" $name; done
         trap 'exit 7' TERM; echo $PPID; sleep 300 & while :; do wait; done"#
     );
-    for line in ["exec default --watch", "register default web/1 a:80"] {
+    for line in [
+        "exec default --watch --allow-empty",
+        "register default web/1 a:80",
+    ] {
         // Without a terminal, the signals of job control are forwarded, too.
         let mut command = wrapped(&["setsid"], &raftctl);
         command.args(line.split(' '));
@@ -276,13 +298,14 @@ async fn a_resized_window_does_not_end_the_wait_for_a_lock() {
 
 #[tokio::test]
 async fn a_command_keeps_its_input_and_job_control() {
-    let (cluster, _, _) = single().await;
+    let (cluster, _, direct) = single().await;
+    put(&direct, "state", "started").await;
     let mut bash = Terminal::bash(cluster.address(0));
-    let script = "for n in 1 2; do read -r word; echo read $word; done; exit 7";
+    let script = "echo $STATE; for n in 1 2; do read -r word; echo read $word; done; exit 7";
     bash.press(&format!(
         "raftctl exec default --watch -- sh -c '{script}'\r"
     ));
-    bash.expect("there are no keys");
+    bash.expect("started");
     bash.press("this\r");
     bash.expect("read this");
     bash.press("\u{1a}");
@@ -300,7 +323,16 @@ async fn an_interrupt_arrives_once_from_the_terminal_and_from_a_process() {
     let (cluster, _, _) = single().await;
     let script = r#"trap 'echo "interrupt $((n += 1))"' INT; trap 'exit $n' TERM
         (trap '' INT; echo "raftctl is $PPID."; exec sleep 300) & while :; do wait; done"#;
-    let line = ["exec", "default", "--watch", "--", "bash", "-c", script];
+    let line = [
+        "exec",
+        "default",
+        "--watch",
+        "--allow-empty",
+        "--",
+        "bash",
+        "-c",
+        script,
+    ];
     let mut terminal = Terminal::raftctl(cluster.address(0), &line);
     let id = wait_for("the id is shown", async || {
         let text = terminal.text();
@@ -352,7 +384,8 @@ async fn process_1_reaps_orphans_and_forwards_sigterm() {
         skip("it needs root and unshare");
         return;
     }
-    let (cluster, raftctl, _) = single().await;
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "a", "1").await;
     let run = async |line: &str, command: &[&str]| {
         let mut exec = wrapped(&container, &raftctl);
         let mut exec = Running::spawn(exec.args(line.split(' ')).arg("--").args(command));

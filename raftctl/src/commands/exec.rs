@@ -39,13 +39,13 @@ Each key with PREFIX becomes a variable: with the prefix app/, the key app/db/ho
 Keys replace inherited variables. CMD receives the signals for raftctl, and its exit code is that \
 of raftctl.
 
-A key is skipped with a warning if it is a sketch, if a variable cannot hold it, or if it would \
-set PATH, LD_PRELOAD or another variable that changes how programs run. Two keys with the same \
-variable are an error.
+CMD does not start if there are no keys, if two keys have the same variable, or if a key is unfit: \
+a collection, a sketch, a value that no variable can hold, or a name such as PATH or LD_PRELOAD \
+that changes how programs run.
 
 --watch restarts CMD once for each set of changes. A set ends after half a second without a \
 change, and after 5 s at most. CMD gets one SIGTERM, and 10 s or --grace to stop. \
-It keeps running while the cluster is down. --signal does not \
+It keeps running while the cluster is down, or while it could not start with the new keys. --signal does not \
 change the variables of CMD; it is for programs that read their keys again.
 
 With --watch or --grace, and as process 1 of a container, CMD is a child of raftctl. raftctl then reaps \
@@ -131,17 +131,18 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         None => read.await?,
         Some(supervisor) => supervisor.prepare(read).await?,
     };
-    if state.entries.is_empty() && !args.select.require_keys {
-        output::warning("there are no keys for the command; check the namespace and the prefix");
-    }
 
     // `states` yields the later states of the prefix. Only `--watch` uses it.
     let states = source.states(state.revision, output);
-    let mut selection = Selection::new(&args.select, &source.prefix, output);
+    let mut selection = Selection::new(&args.select, &source.prefix);
     let convert = |selection: &mut Selection<'_>, state: State| {
         let naming = args.select.naming();
-        let converted = selection.convert(&state, false, |pairs, _| env::variables(pairs, naming));
-        converted.map(|(variables, _)| variables)
+        let (variables, keys) =
+            selection.convert(&state, false, |pairs, _| env::variables(pairs, naming))?;
+        if keys == 0 {
+            args.select.accept_empty(false)?;
+        }
+        Ok::<_, Failure>(variables)
     };
     let variables = convert(&mut selection, state)?;
 

@@ -16,7 +16,7 @@ use common::{
 use super::state;
 use crate::{
     formats::jsonl::Writer,
-    output::{Exit, Failure, Output},
+    output::{Failure, Output},
     system::file::Destination,
     waiting::large,
 };
@@ -105,14 +105,12 @@ struct Lines<'a> {
     export: &'a Export<'a>,
     file: &'a mut Destination,
     writer: Writer,
-    has_begun: bool,
 }
 
 impl Receiver for Lines<'_> {
     fn begin(&mut self, prefix: &[u8], revision: Revision) -> Result<(), Failure> {
         let export = self.export;
         self.writer = Writer::new(export.namespace, prefix, revision, export.settings)?;
-        self.has_begun = true;
         Ok(())
     }
 
@@ -170,51 +168,26 @@ impl Export<'_> {
     /// Writes all lines. If the leader changes, a file is restarted, and a stream continues from the history.
     pub(crate) async fn write(&self, file: &mut Destination) -> Result<Exported, Failure> {
         let is_file = file.is_file();
-        let mut attempt = 1;
-        loop {
-            let mut has_begun = false;
-            match self.attempt(file, &mut has_begun).await {
-                // A large change may have started just before the view was opened.
-                Err(Failure::Api(Error::ViewNotFound)) if !has_begun && attempt < ATTEMPTS => {
-                    attempt += 1
-                }
-                Err(Failure::Api(Error::ViewNotFound)) if is_file && attempt < ATTEMPTS => {
-                    self.output
-                        .note("the leader has changed: the export restarts");
-                    attempt += 1;
-                    file.restart().await?;
-                }
-                Err(Failure::Api(error @ Error::ViewNotFound)) if !is_file => {
-                    let message =
-                        "the export is incomplete: the leader changed, or the reader was too slow";
-                    let hint = "an export to a file restarts on its own: raftctl export NS FILE";
-                    return Err(
-                        Failure::new(Exit::ERROR, error.code().as_str(), message).with_hint(hint)
-                    );
-                }
-                exported => return exported,
-            }
-        }
-    }
-
-    async fn attempt(
-        &self,
-        file: &mut Destination,
-        has_begun: &mut bool,
-    ) -> Result<Exported, Failure> {
         let reading = Reading {
-            uses_history: !file.is_file(),
+            uses_history: !is_file,
             ..Reading::default()
         };
         let mut lines = Lines {
             export: self,
             file,
             writer: Writer::default(),
-            has_begun: false,
         };
-        let read = self.read(&reading, &mut lines).await;
-        *has_begun = lines.has_begun;
-        let exported = read?;
+
+        let mut attempt = 1;
+        let exported = loop {
+            match self.read(&reading, &mut lines).await {
+                Err(Failure::Api(Error::ViewNotFound)) if is_file && attempt < ATTEMPTS => {
+                    attempt += 1;
+                    lines.file.restart().await?;
+                }
+                read => break read.map_err(explain_lost_state)?,
+            }
+        };
         lines.file.write_json(lines.writer.finish()?).await?;
         Ok(exported)
     }
@@ -262,18 +235,6 @@ impl Export<'_> {
             ..
         } = *self;
 
-        // Wait until no large change locks the keys.
-        for target in targets {
-            large::unlocked(&client.namespace(namespace), target.prefix(), output).await?;
-        }
-
-        // A past state does not change, so it needs no view.
-        let opened = match moment {
-            Some(_) => None,
-            None => Some(client.read(OpenView, Default::default()).await?),
-        };
-        let view = opened.as_ref().map(|opened| opened.view);
-
         let list = |target: &WatchTarget, page| List {
             namespace: namespace.to_owned(),
             prefix: target.prefix().clone(),
@@ -291,14 +252,33 @@ impl Export<'_> {
         };
 
         let (mut target, mut later) = (&targets[0], targets[1..].iter());
-        let mut state = State {
-            view,
-            opened_at: Instant::now(),
-            moment,
-            fallback: None,
-            output,
+        let mut attempt = 1;
+        let (opened, mut state, (mut whole, mut read_at)) = loop {
+            // Wait until no large change locks the keys.
+            for target in targets {
+                large::unlocked(&client.namespace(namespace), target.prefix(), output).await?;
+            }
+
+            // A past state does not change, so it needs no view.
+            let opened = match moment {
+                Some(_) => None,
+                None => Some(client.read(OpenView, Default::default()).await?),
+            };
+            let state = State {
+                view: opened.as_ref().map(|opened| opened.view),
+                opened_at: Instant::now(),
+                moment,
+                fallback: None,
+                output,
+            };
+
+            match read_page(client, list(target, None), state).await {
+                // A large change may have started just before the view was opened.
+                Err(Error::ViewNotFound) if attempt < ATTEMPTS => attempt += 1,
+                page => break (opened, state, page?),
+            }
         };
-        let (mut whole, mut read_at) = read_page(client, list(target, None), state).await?;
+        let view = state.view;
 
         // Pin the revision, so that all further reads see the same state, also if they fall back to the history.
         let revision = opened.map_or(whole.typed.page.revision, |opened| opened.revision);
@@ -388,6 +368,20 @@ impl Export<'_> {
             revision,
             expired,
         })
+    }
+}
+
+/// Words the failure of an export that has lost its revision, and passes on any other.
+pub(crate) fn explain_lost_state(failure: Failure) -> Failure {
+    match failure {
+        Failure::Api(Error::ViewNotFound) => failure
+            .retold(
+                "the export is incomplete: the leader changed, or the reader was too slow".into(),
+            )
+            .with_hint(
+                "wait until the cluster is stable, or export to a file, which restarts on its own",
+            ),
+        other => other,
     }
 }
 

@@ -22,7 +22,7 @@ use rustix::{
 use tempfile::{NamedTempFile, TempPath};
 
 use super::attributes::{self, Writable};
-use crate::output::{self, text::quote};
+use crate::output::text::quote;
 
 /// The next content of a file.
 pub(super) struct Replacement {
@@ -75,9 +75,7 @@ impl Replacement {
             }
             _ => true,
         };
-        if let Some(beside) =
-            beside.filter(|_| is_kept || spares_old || !can_keep_in_place(&path, mode))
-        {
+        if let Some(beside) = beside.filter(|_| is_kept || spares_old) {
             if let Some(mode) = mode {
                 attributes::set_mode(&file, mode)?;
             }
@@ -89,6 +87,7 @@ impl Replacement {
                 Err(failed) => return Err(failed.error),
             }
         }
+        check_in_place(&path, mode)?;
         file.rewind()?;
         overwrite(&path, &file, file.metadata()?.len(), mode)?.sync_all()
     }
@@ -113,30 +112,30 @@ fn is_forbidden(error: &io::Error) -> bool {
     )
 }
 
-/// Whether a file that no new one can stand for can be overwritten, and get `mode`. Otherwise, warns that it is
-/// replaced anyway.
-pub(super) fn can_keep_in_place(path: &Path, mode: Option<u32>) -> bool {
+/// Checks that a file that no new one can stand for can be overwritten, and get `mode`.
+pub(super) fn check_in_place(path: &Path, mode: Option<u32>) -> io::Result<()> {
     let user = geteuid();
     let can_get_mode = |old: Metadata| {
         mode.is_none_or(|it| it == attributes::mode(&old))
             || user.is_root()
             || user.as_raw() == old.uid()
     };
-    let is_possible = open_in_place(path)
-        .and_then(|it| it.metadata())
-        .is_ok_and(can_get_mode);
-    if !is_possible {
-        warn_of_loss(path);
+    match open_in_place(path)
+        .and_then(|old| old.metadata())
+        .map(can_get_mode)
+    {
+        Ok(true) => Ok(()),
+        Err(error) if error.kind() != ErrorKind::PermissionDenied => Err(error),
+        _ => Err(cannot_keep(path)),
     }
-    is_possible
 }
 
-/// Warns that a new file lacks something of the old one.
-pub(super) fn warn_of_loss(path: &Path) {
+/// Returns the error for a file or folder that this user could only replace with one that its readers may be unable to use.
+pub(super) fn cannot_keep(path: &Path) -> io::Error {
     let path = quote(path.as_os_str().as_bytes());
-    output::warning(&format!(
-        "{path} cannot be written in place, so it may lose its owner, group, ACL and hard links"
-    ));
+    io::Error::other(format!(
+        "{path} would lose its owner, group, ACL or hard links; write it as its owner, or remove it first"
+    ))
 }
 
 fn open_in_place(path: &Path) -> io::Result<File> {

@@ -33,6 +33,7 @@ async fn a_folder_stays_current_when_the_leader_dies() {
         "--prefix=app/",
         "--format=dir",
         "--watch",
+        "--skip-unfit",
         &reload,
     ];
     let mut export = Running::start(&reader(&cluster, leader), &line);
@@ -75,34 +76,29 @@ async fn a_watch_retries_its_command_and_restores_its_file() {
 }
 
 #[tokio::test]
-async fn an_export_that_empties_its_target_says_so_first() {
+async fn no_empty_result_replaces_a_good_target() {
     let (cluster, raftctl, direct) = single().await;
     put(&direct, "app/a", "1").await;
     done(&raftctl, "hll add default sketches/a ada");
     let export = |line: String| raftctl.run(&line.split(' ').collect::<Vec<_>>());
-    for (format, inside) in [("csv", ""), ("dir", "/a")] {
+
+    for (format, inside) in [("csv", ""), ("dir", "/a"), ("jsonl", "")] {
         let path = cluster.directory().join(format).display().to_string();
         let line = format!("export default {path} --format={format}");
-        done(&raftctl, &format!("{line} --prefix=app/"));
-        let before = fs::read(format!("{path}{inside}")).expect("file");
-        for prefix in ["misspelled/", "sketches/"] {
-            assert_eq!(export(format!("{line} --prefix={prefix}")).code, 10);
-            let required = format!("{line} --prefix={prefix} --yes --require-keys");
-            assert_eq!(export(required).code, 3);
-            assert_eq!(fs::read(format!("{path}{inside}")).expect("file"), before);
+        let content = || fs::read(format!("{path}{inside}")).ok();
+        for option in ["--allow-empty", "--yes"] {
+            done(&raftctl, &format!("{line} --prefix=app/"));
+            let before = content();
+            assert_eq!(export(format!("{line} --prefix=none/")).code, 3);
+            assert_eq!(content(), before);
+            done(&raftctl, &format!("{line} --prefix=none/ {option}"));
+            assert_ne!(content(), before);
         }
-        let forced = export(format!("{line} --prefix=none/ --yes"));
-        assert!(forced.stderr.contains("this empties"), "{forced:?}");
-        // Now there is nothing to lose.
-        done(&raftctl, &format!("{line} --prefix=none/"));
     }
+    let all_skipped = "export default --format=env --prefix=sketches/ --skip-unfit";
+    assert_eq!(export(all_skipped.to_owned()).code, 3);
 
-    let path = cluster.directory().join("lines").display().to_string();
-    for (prefix, warns) in [("app/", false), ("none/", true), ("none/", false)] {
-        let run = export(format!("export default {path} --prefix={prefix}"));
-        assert_eq!((run.code, run.stderr.contains("this empties")), (0, warns));
-    }
-
+    let path = cluster.directory().join("watched").display().to_string();
     let line = [
         "export",
         "default",
@@ -114,7 +110,8 @@ async fn an_export_that_empties_its_target_says_so_first() {
     let mut watch = Running::start(&raftctl, &line);
     watch.shows("\n").await;
     done(&raftctl, "del default app/a");
-    watch.notes("this empties").await;
+    watch.notes("stays in use: there are no keys").await;
+    assert_eq!(fs::read_to_string(&path).expect("file"), "A='1'\n");
 }
 
 #[tokio::test]

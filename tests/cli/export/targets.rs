@@ -32,7 +32,7 @@ async fn a_stream_is_written_where_the_shell_would_write() {
         out() { "$0" export default --format docker "$@"; }
         echo first > log
         out /dev/stdout >> log
-        out /dev/stdout --prefix none/ >> log 2> /dev/null
+        out /dev/stdout --prefix none/ --allow-empty >> log
         out /dev/stderr 2>> log
         ln -s /proc/self/fd/7 link; out link 7>> log
         exec 8>> log; out /proc/$$/fd/8
@@ -95,10 +95,11 @@ async fn a_target_keeps_its_owner_and_its_mount() {
     // Neither a new file nor the old one can have all that is asked for.
     let of_others = "mkdir -m 777 w; mkdir w/tree; touch w/mode w/group
         chown 12:99 w/mode; chmod 660 w/mode; chown 12:34 w/group; chmod 640 w/group
-        as=$user; { out one dir w/tree; out one docker w/group; } 2>&1 | grep -c ^warning
-        $as ./raftctl -q export default --prefix one/ --format docker --mode 640 w/mode 2> /dev/null
-        cat w/tree/db/a w/mode; stat -c %a w/mode w/group";
-    check(of_others, "2\n1DB_A=1\n640\n600\n");
+        as=$user; { out one dir w/tree || :; out one docker w/group || :
+            $as ./raftctl export default --format docker --mode 640 w/mode || :
+        } 2>&1 | grep -c 'would lose its owner'
+        ls -A w/tree; cat w/mode w/group; stat -c %a w/mode w/group";
+    check(of_others, "3\n660\n640\n");
 
     let mounted = "touch host inside; mount --bind host inside; out one docker inside
         mkdir -p volume/lost+found config; mount --bind volume config

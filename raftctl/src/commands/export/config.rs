@@ -1,29 +1,33 @@
 //! `raftctl export --format`: writes keys as configuration.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use common::types::ValueType;
 
 use super::{
-    Args, Invocation, announce_emptying, confirm,
+    Args, Invocation, confirm,
     reload::ReloadArgs,
     select::{SelectArgs, Selection},
 };
 use crate::{
     commands::program::StartupArgs,
-    formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
-    output::{self, Failure, Output},
-    system::{file, folder, prompt::Prompt, signals::Signals},
+    formats::write::{
+        Pair, Written, csv,
+        dialect::Dialect,
+        dir, env, json,
+        tree::{self, Node},
+        yaml,
+    },
+    output::{self, Exit, Failure, Output, text::quote},
+    system::{folder, signals::Signals},
     waiting::prefix::{Prefix, State},
 };
 
-/// The format of a configuration.
+/// The format of a file or folder. All but JSON lines are configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
+    Jsonl,
     Env,
     Docker,
     Systemd,
@@ -38,12 +42,15 @@ pub(super) enum Format {
 #[derive(clap::Args, Debug)]
 #[command(group(clap::ArgGroup::new("configuration").multiple(true)))]
 pub(super) struct ConfigArgs {
-    /// Write the values as configuration for other programs
+    /// Format of FILE [default: jsonl]
     #[arg(long, value_enum, group = "configuration")]
     format: Option<Format>,
     /// Write JSON or YAML with tables, lists, numbers, booleans and nulls; the name of FILE tells which
     #[arg(long, group = "configuration")]
     nested: bool,
+    /// Write a list with a gap as a map, and a value such as YAML's `no` as a string in JSON
+    #[arg(long, requires = "nested")]
+    inexact: bool,
     /// Keep FILE current until Ctrl-C
     #[arg(long, requires = "configuration", conflicts_with_all = ["revision", "at"])]
     watch: bool,
@@ -64,25 +71,63 @@ impl ConfigArgs {
         self.format.is_some() || self.nested
     }
 
-    /// Returns the format, or `None` for JSON lines. Only `--nested` asks the name of the file, because scripts rely
-    /// on JSON lines under any name.
+    /// Returns the format. Only `--nested` takes it from the name of the file, because JSON lines alone keep TTLs, types
+    /// and collections.
     ///
     /// # Errors
-    /// If `--nested` has no format.
-    pub(super) fn format(&self, path: Option<&Path>) -> Result<Option<Format>, Failure> {
-        if self.format.is_some() || !self.nested {
-            return Ok(self.format);
+    /// If the options do not fit the format, or if the name of the file promises another one than the default.
+    pub(super) fn format(&self, path: Option<&Path>) -> Result<Format, Failure> {
+        let named = path.and_then(named_format);
+        let format = match (self.format, named) {
+            (Some(format), _) => format,
+            (None, Some("json")) if self.nested => Format::Json,
+            (None, Some("yaml")) if self.nested => Format::Yaml,
+            (None, Some(named)) if !self.nested => {
+                return Err(Failure::usage(
+                    "the name of the file does not suggest JSON lines, which are the default",
+                    format!(
+                        "add --format {named} for other programs, or --format jsonl for `raftctl import`"
+                    ),
+                ));
+            }
+            (None, _) => Format::Jsonl,
+        };
+
+        if self.nested && !matches!(format, Format::Json | Format::Yaml) {
+            return Err(Failure::usage(
+                "--nested needs JSON or YAML",
+                "use --format yaml or --format json, or name a file that ends in .yaml, .yml or .json",
+            ));
         }
-        let name = path.map(|path| path.to_string_lossy().to_lowercase());
-        match name.as_deref().and_then(|name| name.rsplit_once('.')) {
-            Some((_, "json")) => Ok(Some(Format::Json)),
-            Some((_, "yaml" | "yml")) => Ok(Some(Format::Yaml)),
-            _ => Err(Failure::usage(
-                "--nested needs a format",
-                "add --format yaml or --format json, or name a file that ends in .yaml, .yml or .json",
-            )),
+        if format == Format::Jsonl && (self.needs_file() || self.select.needs_format()) {
+            return Err(Failure::usage(
+                "JSON lines take no options for configuration, such as --keep-case, --mode and --watch",
+                "use --format env, or another format that `raftctl export --help` lists",
+            ));
         }
+        Ok(format)
     }
+
+    /// Whether an option makes no sense for stdout.
+    fn needs_file(&self) -> bool {
+        self.watch || self.reload.has_command() || self.mode.is_some()
+    }
+}
+
+/// Returns the `--format` that the name of a file suggests, unless that is JSON lines.
+fn named_format(path: &Path) -> Option<&'static str> {
+    let name = path.file_name()?.to_string_lossy().to_lowercase();
+    let variables = "env (a shell), docker, systemd or dotenv";
+    Some(match name.rsplit_once('.')?.1 {
+        "jsonl" | "ndjson" => return None,
+        "json" => "json",
+        "yaml" | "yml" => "yaml",
+        "csv" | "tsv" => "csv",
+        "env" | "envrc" | "sh" => variables,
+        _ if name.starts_with(".env.") => variables,
+        "toml" | "ini" | "properties" | "conf" | "cfg" | "xml" => "env, json or yaml",
+        _ => return None,
+    })
 }
 
 fn parse_mode(text: &str) -> Result<u32, &'static str> {
@@ -97,19 +142,6 @@ enum Content {
     Files(Vec<(PathBuf, Bytes)>),
 }
 
-impl Content {
-    /// Whether a target has anything other than this content without keys.
-    fn empties(&self, path: &Path) -> bool {
-        match self {
-            Self::Text(empty) => file::existing(path).is_some_and(|old| {
-                let is_same = || fs::read(path).is_ok_and(|old| old == empty.as_bytes());
-                old.len() > 0 && (old.len() != empty.len() as u64 || !is_same())
-            }),
-            Self::Files(_) => folder::has_files(path),
-        }
-    }
-}
-
 impl Format {
     fn write(
         self,
@@ -119,6 +151,7 @@ impl Format {
     ) -> Result<Written<Content>, Failure> {
         let variables = |dialect| env::write(pairs, config.select.naming(), dialect);
         let text = match self {
+            Self::Jsonl => unreachable!("JSON lines are written while they are read"),
             Self::Env => variables(Dialect::Shell)?,
             Self::Docker => variables(Dialect::Docker)?,
             Self::Systemd => variables(Dialect::Systemd)?,
@@ -142,16 +175,10 @@ pub(super) async fn run(
     let (output, config) = (&invocation.output, &args.config);
     let path = args.path().filter(|path| *path != Path::new("-"));
 
-    if path.is_none() && (format == Format::Dir || config.watch || config.reload.has_command()) {
+    if path.is_none() && (format == Format::Dir || config.needs_file()) {
         return Err(Failure::usage(
-            "--format dir, --watch and --exec cannot write to stdout",
+            "--format dir, --mode, --watch and --exec cannot write to stdout",
             "name the file or folder after the namespace",
-        ));
-    }
-    if config.nested && !matches!(format, Format::Json | Format::Yaml) {
-        return Err(Failure::usage(
-            "this format cannot be nested",
-            "use --format json or yaml, or omit --nested",
         ));
     }
 
@@ -165,16 +192,13 @@ pub(super) async fn run(
         format,
         path,
         output,
-        prompt: invocation.prompt,
-        selection: Selection::new(&config.select, &source.prefix, output),
+        // `--yes` is about the keys of this moment, so it does not hold for the later states of a watch.
+        is_confirmed: invocation.prompt.assumes_yes() && !config.watch,
+        selection: Selection::new(&config.select, &source.prefix),
         written: None,
     };
 
     let state = source.read(args.past.moment(), output).await?;
-    if state.entries.is_empty() && !config.select.require_keys {
-        output::warning("there are no keys to export");
-    }
-
     if config.watch {
         return super::watch::run(&source, state, target, &config.reload).await;
     }
@@ -191,14 +215,7 @@ fn for_terminal(mut text: String, format: Format) -> String {
     if format == Format::Csv {
         text = text.replace("\r\n", "\n");
     }
-
-    let shown = output::text::escape_for_terminal(&text);
-    if shown != text {
-        output::warning(
-            "control characters are shown as escapes; a file or a pipe gets them as they are",
-        );
-    }
-    shown
+    output::text::escape_for_terminal(&text)
 }
 
 /// The file or folder of an export.
@@ -207,7 +224,8 @@ pub(super) struct Target<'a> {
     format: Format,
     path: Option<&'a Path>,
     pub(super) output: &'a Output,
-    prompt: Prompt,
+    /// Whether the user has agreed to an empty result with `--yes`.
+    is_confirmed: bool,
     pub(super) selection: Selection<'a>,
     written: Option<Content>,
 }
@@ -232,15 +250,15 @@ impl Target<'_> {
             .convert(state, config.nested, |pairs, types| {
                 format.write(pairs, types, config)
             })?;
+        if keys == 0 {
+            config.select.accept_empty(self.is_confirmed)?;
+        }
         if self.written.as_ref() == Some(&content) && !is_forced {
             return Ok(false);
         }
 
-        if let Some(path) = self.path.filter(|path| keys == 0 && content.empties(path)) {
-            // Ask only before the first write, when the prefix may be misspelled. Later, somebody has removed the keys,
-            // so a warning is enough.
-            let asks = self.written.is_none();
-            announce_emptying(path, asks.then_some(self.prompt)).await?;
+        if config.nested && !config.inexact {
+            self.check_document(state)?;
         }
 
         let is_file = match content.clone() {
@@ -271,5 +289,72 @@ impl Target<'_> {
         let _ = confirm(self.args, keys, state.revision, is_file, self.output)
             .and_then(|()| self.output.flush());
         Ok(true)
+    }
+
+    /// Refuses keys that a nested document would give another type than the one that they most likely have.
+    fn check_document(&self, state: &State) -> Result<(), Failure> {
+        let removed = self.selection.removed;
+        let inexact = |message: String, remedy: &str| {
+            Failure::new(Exit::ERROR, "inexact", message)
+                .with_hint(format!("{remedy}, or accept that with --inexact"))
+        };
+
+        let mut values = state.entries.iter().zip(&state.types);
+        if self.format == Format::Json
+            && let Some((entry, _)) = values
+                .find(|(entry, value_type)| json::is_inexact(&Node::of(&entry.value, **value_type)))
+        {
+            let key = quote(&entry.key);
+            return Err(inexact(
+                format!("JSON lacks the YAML notation of key {key}, so it would become a string"),
+                "store it as true, false or a plain number",
+            ));
+        }
+
+        let names = state
+            .entries
+            .iter()
+            .map(|entry| &entry.key[removed.len()..]);
+        for (folder, first) in tree::gaps(names.filter_map(|name| str::from_utf8(name).ok())) {
+            let folder = quote([removed, folder.as_bytes()].concat());
+            if first == 0 {
+                return Err(inexact(
+                    format!("the list {folder} has a gap, so it would become a map"),
+                    "make it a list again with `raftctl edit NS --prefix PREFIX`",
+                ));
+            }
+
+            // Ids often count from 1, so this may well be a map.
+            output::warning(&format!(
+                "{folder} has no element 0, so it is a map and no list"
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_file_suggests_its_format() {
+        let table = [
+            ("app.env", "env"),
+            ("a/.env", "env"),
+            (".env.local", "env"),
+            ("APP.YML", "yaml"),
+            (".env.json", "json"),
+            ("a.csv", "csv"),
+        ];
+        for (name, format) in table {
+            assert!(
+                named_format(name.as_ref()).unwrap().starts_with(format),
+                "{name}"
+            );
+        }
+        for name in ["a.jsonl", ".env.jsonl", "env", "a.env/b", "a.bak"] {
+            assert_eq!(named_format(name.as_ref()), None);
+        }
     }
 }

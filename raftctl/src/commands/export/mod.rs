@@ -23,39 +23,31 @@ use super::Invocation;
 use crate::{
     args::{PastArgs, bytes},
     operations::{export, transfer::OnConflict},
-    output::{
-        self, Failure, Output, Record, Value,
-        shell::option,
-        text::{counted, quote},
-    },
+    output::{self, Failure, Output, Record, Value, shell::option, text::counted},
     redis_server::Server,
-    system::{
-        file::{self, Destination},
-        prompt::Prompt,
-    },
+    system::file::{self, Destination},
 };
-use config::ConfigArgs;
-use select::SelectArgs;
+use config::{ConfigArgs, Format};
 
 const DETAILS: &str = "\
 Exports all keys in order, as they were at one revision. FILE appears when it is complete. If the \
-leader changes, an export to a file restarts, and one to stdout continues from the history or \
+leader changes, an export to a file restarts, and one to stdout or Redis continues from the history or \
 fails. Plain output with FILE: KEYS, REVISION. Without FILE, --verbose prints the revision.
 
 --revision and --at export a past state from the history. Keys whose TTL has passed since then are \
-omitted, with a warning.
+omitted from JSON lines and Redis.
 
-Without --format, the first line describes the export, and the last one is {\"end\":true,\"keys\":\"N\"}. Each line \
+The default format is jsonl. Its first line describes the export, and the last one is {\"end\":true,\"keys\":\"N\"}. Each line \
 between them is a key: {\"key\":..,\"value\":..,\"ttl_ms\":..}. Bytes that are not UTF-8 are \
 base64, in key_b64 and value_b64. Keys that do not expire have no ttl_ms. A Bloom filter has \
 bloom_b64, and its blocks follow. A collection has its type and length, and its elements follow.
 
 A URL such as redis://HOST:6379/0 copies the keys into that database, with their TTLs, collections \
 and consumer groups. If one of the keys exists there, nothing is written, unless you pass \
---on-conflict. Warnings name what Redis cannot take. REDISCLI_AUTH holds the password. \
+--on-conflict. The export fails if Redis evicts one of its keys. REDISCLI_AUTH holds the password. \
 Plain output: KEYS, REVISION, SKIPPED.
 
---format writes only names and values, and removes a prefix such as app/ from the names:
+The other formats have only names and values, and remove a prefix such as app/ from the names:
   env      the variables of `raftctl exec`, for a shell
   docker   the same for docker --env-file and kubectl --from-env-file
   systemd  the same for EnvironmentFile=
@@ -67,11 +59,11 @@ Plain output: KEYS, REVISION, SKIPPED.
 
 --nested needs no --format if FILE ends in .json, .yaml or .yml.
 
-A key that the format cannot hold is an error. env, json, yaml and dir skip it with a warning \
-instead. An existing FILE keeps its permissions, owner, ACL and links.
+A key that the format or Redis cannot hold is an error. So is an export without keys, unless it is \
+to Redis, or has JSON lines and replaces no file with keys. An existing FILE keeps its permissions, owner, ACL and links.
 
 --watch replaces FILE after each set of changes, and then runs --exec. FILE stays as it is while \
-the cluster is down. A command that fails or exceeds --exec-timeout is retried, and a removed FILE \
+the cluster is down, or while an export of the new keys would fail. A command that fails or exceeds --exec-timeout is retried, and a removed FILE \
 is written again. SIGHUP writes FILE and runs the command at once.";
 
 /// The arguments of `raftctl export`.
@@ -95,7 +87,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "P", allow_hyphen_values = true, value_parser = bytes())]
     prefix: Option<Bytes>,
     /// Add the current settings of the namespace; `raftctl import` creates it with them
-    #[arg(long, conflicts_with = "configuration")]
+    #[arg(long)]
     settings: bool,
     /// What to do if a key exists in Redis: skip, overwrite or fail [default: fail]
     #[arg(long, value_enum, value_name = "WHAT", hide_possible_values = true, conflicts_with_all = ["configuration", "settings"])]
@@ -149,7 +141,7 @@ impl Args {
             );
             return self.on_conflict.map_or(Ok(None), |_| Err(unused));
         };
-        if self.settings || self.config.is_chosen() || self.config.select != SelectArgs::default() {
+        if self.settings || self.config.is_chosen() || self.config.select.needs_format() {
             return Err(Failure::usage(
                 "Redis takes the keys as they are",
                 "omit the options for files, such as --format and --settings",
@@ -164,14 +156,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if let Some(server) = args.redis()? {
         return redis::run(args, server, invocation).await;
     }
-    if let Some(format) = args.config.format(args.path())? {
-        return config::run(args, format, invocation).await;
-    }
-    if args.config.select != SelectArgs::default() {
-        return Err(Failure::usage(
-            "--keep-prefix, --keep-case, --allow, --strict and --require-keys need --format",
-            "add --format env, or another format that `raftctl export --help` lists",
-        ));
+    match args.config.format(args.path())? {
+        Format::Jsonl => {}
+        _ if args.settings => {
+            return Err(Failure::usage(
+                "only JSON lines hold the settings of a namespace",
+                "omit --settings, or use --format jsonl",
+            ));
+        }
+        format => return config::run(args, format, invocation).await,
     }
 
     let output = &invocation.output;
@@ -201,18 +194,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output::warning(&format!("the export omits {keys} whose TTL has passed"));
     }
 
-    // The old file is replaced only by `finish`. Say so first if an export without keys would empty it.
-    let path = args.path().filter(|_| is_file);
-    if let Some(path) = path.filter(|path| exported.keys == 0 && has_keys(path)) {
-        // Ask only in an interactive run, because a scheduled export must not fail when its namespace becomes empty.
-        let prompt = Some(invocation.prompt).filter(|prompt| prompt.is_interactive());
-        announce_emptying(path, prompt).await?;
+    // The old file is replaced only by `finish`, so it is still there after a refusal.
+    if exported.keys == 0 && args.path().is_some_and(has_keys) {
+        let is_confirmed = invocation.prompt.assumes_yes();
+        args.config.select.accept_empty(is_confirmed)?;
     }
     file.finish().await?;
 
-    if let Some(advice) = path.and_then(advice) {
-        output.caution(format!("the export has written JSON lines; {advice}"));
-    }
     confirm(args, exported.keys, exported.revision, is_file, output)
 }
 
@@ -224,34 +212,6 @@ fn has_keys(path: &Path) -> bool {
     };
     file::existing(path).is_some_and(|old| old.len() > 0)
         && !second_line().is_some_and(|line| line.starts_with(r#"{"end":true"#))
-}
-
-/// Says that an export without keys is about to replace a target with content. With a prompt, the user must agree.
-async fn announce_emptying(path: &Path, prompt: Option<Prompt>) -> Result<(), Failure> {
-    let effect = format!("this empties {}", quote(path.as_os_str().as_bytes()));
-    match prompt.filter(|prompt| !prompt.assumes_yes()) {
-        Some(prompt) => prompt.confirm(effect).await?,
-        None => output::warning(&effect),
-    }
-    Ok(())
-}
-
-/// Returns what to do if the name of a file promises another format than JSON lines.
-fn advice(path: &Path) -> Option<&'static str> {
-    let name = path.file_name()?.to_string_lossy().to_lowercase();
-    let variables = "for variables, add --format env (a shell), docker, systemd or dotenv";
-    Some(match name.rsplit_once('.')?.1 {
-        "jsonl" | "ndjson" => return None,
-        "json" => "for one JSON object, add --format json",
-        "yaml" | "yml" => "for YAML, add --format yaml",
-        "csv" | "tsv" => "for a table with commas, add --format csv",
-        "env" | "envrc" | "sh" => variables,
-        _ if name.starts_with(".env.") => variables,
-        "toml" | "ini" | "properties" | "conf" | "cfg" | "xml" => {
-            "for configuration, add a --format that `raftctl export --help` lists"
-        }
-        _ => return None,
-    })
 }
 
 /// Confirms an export. If its data went to stdout, nothing else may.
@@ -272,28 +232,4 @@ fn confirm(
         .field("keys", Value::Count(keys))
         .field("revision", Value::Id(revision));
     output.done_as(&record, text)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_name_of_a_file_suggests_its_format() {
-        let table = [
-            ("app.env", "--format env"),
-            ("a/.env", "--format env"),
-            (".env.local", "--format env"),
-            ("APP.YML", "--format yaml"),
-            (".env.json", "--format json"),
-            ("a.csv", "--format csv"),
-            ("a.toml", "--format"),
-        ];
-        for (name, option) in table {
-            assert!(advice(name.as_ref()).unwrap().contains(option), "{name}");
-        }
-        for name in ["a.jsonl", ".env.jsonl", "env", "a.env/b", "a.bak"] {
-            assert_eq!(advice(name.as_ref()), None);
-        }
-    }
 }

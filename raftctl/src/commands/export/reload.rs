@@ -3,25 +3,18 @@
 //! The next write waits for the command, so that the file does not change while the command reads it. A time limit
 //! bounds that wait. An export without a watch has no next write, and by default no limit.
 
-use std::{
-    ffi::OsString,
-    process::{Command, ExitStatus},
-    time::Duration,
-};
+use std::{ffi::OsString, process::Command, time::Duration};
 
 use tokio::time::timeout;
 
 use crate::{
     args::duration,
-    output::{self, Exit, Failure, text::exact},
+    output::{Exit, Failure, text::exact},
     system::{
         child::{Child, GRACE, exit_code},
         signals::Signals,
     },
 };
-
-/// A command that runs for longer gets a warning.
-const SLOW: Duration = Duration::from_secs(10);
 
 /// The default time limit in a watch.
 const WATCH_LIMIT: Duration = Duration::from_secs(30);
@@ -59,7 +52,8 @@ impl ReloadArgs {
             .map_err(|error| Failure::io("cannot run the command of --exec", &error))?;
 
         let limit = self.exec_timeout.or(is_watch.then_some(WATCH_LIMIT));
-        let status = wait_for_exit(&mut child, limit, signals).await;
+        let limit = limit.unwrap_or(Duration::MAX);
+        let status = timeout(limit, child.finish(signals)).await.ok();
 
         // Stop a command that has exceeded its time. That has a limit, too, because even SIGKILL does not end a process
         // that waits for a broken disk.
@@ -75,37 +69,12 @@ impl ReloadArgs {
             Some(Exit::OK) => Ok(()),
             Some(Exit(code)) => Err(failed(&format!("exited with {code}"))),
             None => {
-                let waited = exact(limit.unwrap_or(Duration::MAX));
+                let waited = exact(limit);
                 let failure = failed(&format!("was stopped after {waited}"));
                 Err(failure.with_hint("if it needs more time, raise --exec-timeout"))
             }
         }
     }
-}
-
-/// Waits for the command, and warns once if it is slow. Returns `None` if it still runs at the time `limit`.
-async fn wait_for_exit(
-    child: &mut Child,
-    limit: Option<Duration>,
-    signals: &mut Signals,
-) -> Option<ExitStatus> {
-    // A timeout only ends the wait. The command runs on, and the next `finish` continues to wait for it.
-    let longest = limit.unwrap_or(Duration::MAX);
-    let status = timeout(SLOW.min(longest), child.finish(signals)).await.ok();
-    if status.is_some() || longest <= SLOW {
-        return status;
-    }
-
-    let slow = exact(SLOW);
-    let about_limit = match limit {
-        Some(limit) => format!("its time limit is {}", exact(limit)),
-        None => "--exec-timeout sets a time limit".to_owned(),
-    };
-    output::warning(&format!(
-        "the command of --exec still runs after {slow}; {about_limit}"
-    ));
-
-    timeout(longest - SLOW, child.finish(signals)).await.ok()
 }
 
 /// Returns a failure of the command. `what` continues the sentence, as in "exited with 1".

@@ -1,24 +1,30 @@
 //! Chooses and names the keys that become configuration, for `export` and `exec`.
+//!
+//! One rule holds for all formats: a key that the result cannot hold is an error, unless `--skip-unfit` is given.
 
-use std::{collections::HashSet, time::Duration};
+use std::collections::HashSet;
 
 use common::types::ValueType;
 
 use crate::{
     formats::{
         shape,
-        write::{Pair, Problem, Written, env::Naming, holders},
+        write::{Pair, Problem, Written, env::Naming},
     },
     mistakes::folder::{ends_with_separator, is_separator},
     output::{
-        self, Exit, Failure, Output, Tally,
+        self, Exit, Failure,
+        shell::word,
         text::{counted, quote},
     },
     waiting::prefix::{State, is_plain},
 };
 
+/// The most keys that a message names.
+const NAMED: usize = 10;
+
 /// The options for keys that become configuration.
-#[derive(clap::Args, Debug, Default, PartialEq, Eq)]
+#[derive(clap::Args, Debug)]
 pub(crate) struct SelectArgs {
     /// Keep the prefix in the names
     #[arg(long)]
@@ -29,12 +35,18 @@ pub(crate) struct SelectArgs {
     /// Let keys set these protected variables, such as PATH or 'LD_*'
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     allow: Vec<String>,
-    /// Fail instead of skipping a key
+    /// Go on without the keys that the result cannot hold
     #[arg(long)]
+    pub(super) skip_unfit: bool,
+    /// Go on if there are no keys
+    #[arg(long)]
+    allow_empty: bool,
+    /// The default
+    #[arg(long, hide = true, conflicts_with = "skip_unfit")]
     strict: bool,
-    /// Fail if there are no keys; a watch keeps the last configuration
-    #[arg(long)]
-    pub(crate) require_keys: bool,
+    /// The default
+    #[arg(long, hide = true, conflicts_with = "allow_empty")]
+    require_keys: bool,
 }
 
 impl SelectArgs {
@@ -44,57 +56,86 @@ impl SelectArgs {
             keeps_case: self.keep_case,
         }
     }
+
+    /// Whether an option applies only to configuration.
+    pub(super) fn needs_format(&self) -> bool {
+        self.keep_prefix || self.keep_case || !self.allow.is_empty() || self.require_keys
+    }
+
+    /// Accepts a result without keys only if the user has asked for it. `is_confirmed` stands for `--yes`.
+    pub(crate) fn accept_empty(&self, is_confirmed: bool) -> Result<(), Failure> {
+        if self.allow_empty || is_confirmed && !self.require_keys {
+            return Ok(());
+        }
+        Err(
+            Failure::new(Exit::NOT_FOUND, "no_keys", "there are no keys")
+                .with_hint("check the namespace and the prefix, or add --allow-empty"),
+        )
+    }
+}
+
+/// Returns the error for keys that a result cannot hold. Each is described as `key NAME: REASON`.
+pub(super) fn refuse(unfit: &str) -> Failure {
+    Failure::new(Exit::ERROR, "key_refused", format!("cannot use {unfit}"))
+        .with_hint("add --skip-unfit to go on without such keys")
+}
+
+/// Joins the first descriptions of keys, and counts the others.
+fn list(descriptions: &[String]) -> String {
+    let (named, others) = descriptions.split_at(descriptions.len().min(NAMED));
+    let named = named.join("; and ");
+    match others.len() as u64 {
+        0 => named,
+        others => format!("{named}; and {}", counted(others, "other key")),
+    }
 }
 
 /// Converts the states of a prefix. It does not repeat a warning while its cause lasts.
 pub(crate) struct Selection<'a> {
     args: &'a SelectArgs,
     prefix: &'a [u8],
-    output: &'a Output,
     /// The start of each key that is not part of its name.
-    removed: &'a [u8],
-    warnings: HashSet<String>,
+    pub(super) removed: &'a [u8],
+    /// The descriptions of the keys that the last result lacks.
+    skipped: HashSet<String>,
     problem: Option<String>,
 }
 
 impl<'a> Selection<'a> {
-    pub(crate) fn new(args: &'a SelectArgs, prefix: &'a [u8], output: &'a Output) -> Self {
+    pub(crate) fn new(args: &'a SelectArgs, prefix: &'a [u8]) -> Self {
         Self {
             args,
             prefix,
-            output,
             removed: if args.keep_prefix { &[] } else { stem(prefix) },
-            warnings: HashSet::new(),
+            skipped: HashSet::new(),
             problem: None,
         }
     }
 
-    /// Converts entries with a format, and warns about skipped keys. Also returns the number of the others.
+    /// Converts entries with a format. Also returns the number of keys in the result.
     ///
     /// # Errors
-    /// If the format fails or refuses a key, a key is skipped with `--strict`, or none is left with `--require-keys`.
+    /// If the format fails, or cannot hold a key that may not be skipped.
     pub(crate) fn convert<T>(
         &mut self,
         state: &State,
         is_nested: bool,
         format: impl FnOnce(&[Pair], &[Option<ValueType>]) -> Result<Written<T>, Failure>,
     ) -> Result<(T, u64), Failure> {
-        let entries = &state.entries[..];
+        self.check_prefix(state)?;
 
-        // Separate the entries that can be configuration from those that are skipped. `types` has the type of each
+        // Separate the entries that can be configuration from those that no format holds. `types` has the type of each
         // pair.
-        let (mut pairs, mut types, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
-        for (entry, value_type) in entries.iter().zip(&state.types) {
-            let key = entry.key.slice(self.removed.len().min(entry.key.len())..);
-            // A key that lists the names of a table matters only to a nested format. Others omit it without a warning.
+        let (mut pairs, mut types, mut unfit) = (Vec::new(), Vec::new(), Vec::new());
+        for (entry, value_type) in state.entries.iter().zip(&state.types) {
+            let key = entry.key.slice(self.removed.len()..);
+            // A key that lists the names of a table is no setting, and matters only to a nested format.
             let reason = if shape::is_names_key(&key) && !is_nested {
                 continue;
             } else if entry.collection().is_some() {
                 "it is a collection"
             } else if !is_plain(entry) {
                 "it is a sketch"
-            } else if entry.ttl == Some(Duration::ZERO) {
-                "its TTL has passed"
             } else if key.is_empty() && !is_nested {
                 "it has no name after the prefix"
             } else {
@@ -102,79 +143,46 @@ impl<'a> Selection<'a> {
                 types.push(*value_type);
                 continue;
             };
-            skipped.push(Problem::new(&key, reason));
+            unfit.push(Problem::new(&key, reason));
         }
 
-        // The format may skip further keys. `keys` counts those that it has written.
         let written = format(&pairs, &types)?;
-        let keys = (pairs.len() - written.skipped.len()) as u64;
-        skipped.extend(written.skipped);
-        let describe = |it: &Problem| {
-            let key = quote([self.removed, &it.key[..]].concat());
-            format!("key {key}: {}", it.reason)
-        };
+        let keys = (pairs.len() - written.unfit.len()) as u64;
+        unfit.extend(written.unfit);
 
-        // A key that the format refuses is always an error. The hint names the formats that can hold it.
-        if let [first, others @ ..] = &written.refused[..] {
-            let mut message = format!("this format cannot hold {}", describe(first));
-            if !others.is_empty() {
-                let others = counted(others.len() as u64, "other key");
-                message += &format!("; it also cannot hold {others}");
-            }
-            let pair = pairs.iter().find(|(key, _)| *key == first.key);
-            let hint = match pair.map(holders).unwrap_or_default().join(", ") {
-                none if none.is_empty() => "an export without --format holds any key".to_owned(),
-                formats => format!("choose a --format that holds this key: {formats}"),
-            };
-            return Err(Failure::new(Exit::ERROR, "key_refused", message).with_hint(hint));
+        let mut unfit = Vec::from_iter(unfit.iter().map(|problem| {
+            let key = quote([self.removed, &problem.key[..]].concat());
+            format!("key {key}: {}", problem.reason)
+        }));
+        if !unfit.is_empty() && !self.args.skip_unfit {
+            return Err(refuse(&list(&unfit)));
         }
 
-        if let (Some(first), true) = (skipped.first(), self.args.strict) {
-            let all = counted(skipped.len() as u64, "key");
-            let hint = format!("omit --strict to skip {all}");
-            let message = format!("cannot use {}", describe(first));
-            return Err(Failure::new(Exit::ERROR, "key_skipped", message).with_hint(hint));
-        }
-
-        // Collect the warnings, each as a kind and a text. They are about skipped keys, keys that other programs would
-        // misread, and neighbours: keys that match only because the prefix ends within a word.
-        let skips = skipped
-            .iter()
-            .map(|it| (it, format!("skipped {}", describe(it))));
-        let problems = skips.chain(written.misread.iter().map(|it| (it, describe(it))));
-        let problems = problems.map(|(it, text)| (it.kind.unwrap_or(&it.reason), text));
-        let neighbours = entries
-            .iter()
-            .filter(|it| is_neighbour(&it.key, self.prefix))
-            .map(|it| {
-                let (prefix, key) = (quote(self.prefix), quote(&it.key));
-                let hint = "end it with its separator, such as /";
-                (
-                    "neighbour",
-                    format!("the prefix {prefix} also matches key {key}; {hint}"),
-                )
-            });
-
-        // Print only the warnings that the previous state did not have. The tally groups them by kind.
-        let (known, mut new) = (std::mem::take(&mut self.warnings), Tally::default());
-        for (kind, text) in neighbours.chain(problems) {
-            if !known.contains(&text) {
-                self.output.verbose(&text);
-                new.add(kind, &text);
-            }
-            self.warnings.insert(text);
-        }
-        new.lines().for_each(|line| output::warning(&line));
-
-        if keys == 0 && self.args.require_keys {
-            let (message, hint) = match entries {
-                [] => ("there are no keys", "check the namespace and the prefix"),
-                _ => ("all keys are skipped", "the warnings say why"),
-            };
-            return Err(Failure::new(Exit::NOT_FOUND, "no_keys", message).with_hint(hint));
+        // Name only the keys that the previous result did not lack.
+        let known = std::mem::replace(&mut self.skipped, unfit.iter().cloned().collect());
+        unfit.retain(|description| !known.contains(description));
+        if !unfit.is_empty() {
+            output::warning(&format!("skipped {}", list(&unfit)));
         }
 
         Ok((written.content, keys))
+    }
+
+    /// Refuses a prefix that names a folder and also matches its neighbours, which may be the secrets of another program.
+    fn check_prefix(&self, state: &State) -> Result<(), Failure> {
+        let mut keys = state.entries.iter().map(|entry| &entry.key[..]);
+        let mut starts = keys.clone().filter_map(|key| key.get(..=self.prefix.len()));
+        let folder = starts.find(|start| start.last().is_some_and(is_separator));
+        let neighbour = keys.find(|key| is_neighbour(key, self.prefix));
+        let (Some(folder), Some(key), false) = (folder, neighbour, self.args.keep_prefix) else {
+            return Ok(());
+        };
+
+        let (prefix, key, folder) = (quote(self.prefix), quote(key), word(folder));
+        Err(Failure::usage(
+            format!("the prefix {prefix} names a folder, but also matches key {key}"),
+            format!("use the prefix {folder}, or add --keep-prefix to take all these keys"),
+        ))
     }
 
     /// Returns the result of an update, or warns that the last good state stays in use.

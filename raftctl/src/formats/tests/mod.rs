@@ -4,7 +4,6 @@ mod nested;
 
 use std::{collections::BTreeMap, fs};
 
-use clap::ValueEnum;
 use proptest::{
     collection::{btree_map, vec},
     prelude::*,
@@ -36,10 +35,9 @@ fn pairs<V: Into<Vec<u8>>>(map: BTreeMap<String, V>) -> Vec<Pair> {
     map.into_iter().map(pair).collect()
 }
 
-/// Returns the pairs that a format has neither skipped nor refused.
+/// Returns the pairs that a format holds.
 fn kept<T>(pairs: &[Pair], written: &Written<T>) -> Vec<Pair> {
-    let problems = || written.skipped.iter().chain(&written.refused);
-    let is_kept = |(key, _): &&Pair| problems().all(|it| it.key != key);
+    let is_kept = |(key, _): &&Pair| written.unfit.iter().all(|unfit| unfit.key != key);
     pairs.iter().filter(is_kept).cloned().collect()
 }
 
@@ -75,11 +73,16 @@ proptest! {
     fn variables_survive(map in btree_map("[A-Za-z_][A-Za-z0-9_]{0,5}", text(), 1..5)) {
         let pairs = pairs(map);
         let naming = Naming { allowed: &["*".to_owned()], keeps_case: true };
-        for dialect in Dialect::ALL {
+        let dialects = [
+            (Dialect::Shell, Format::Env),
+            (Dialect::Docker, Format::Docker),
+            (Dialect::Systemd, Format::Systemd),
+            (Dialect::Dotenv, Format::Env),
+        ];
+        for (dialect, format) in dialects {
             let written = write::env::write(&pairs, naming, dialect).unwrap();
             // Such a value looks like the start of another file, and needs --literal.
             prop_assume!(!written.content.contains("\n\u{feff}"));
-            let format = Format::from_str(dialect.format(), false).unwrap();
             prop_assert_eq!(read_back(&written.content, format), kept(&pairs, &written));
         }
     }

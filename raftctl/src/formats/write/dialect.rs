@@ -23,18 +23,6 @@ pub(crate) enum Dialect {
 }
 
 impl Dialect {
-    pub(crate) const ALL: [Self; 4] = [Self::Shell, Self::Docker, Self::Systemd, Self::Dotenv];
-
-    /// Returns its name for `--format`.
-    pub(crate) fn format(self) -> &'static str {
-        match self {
-            Self::Shell => "env",
-            Self::Docker => "docker",
-            Self::Systemd => "systemd",
-            Self::Dotenv => "dotenv",
-        }
-    }
-
     /// Returns the line of a variable, or the reason why its readers would get another value.
     pub(super) fn line(self, name: &str, value: &[u8]) -> Result<String, &'static str> {
         let value = text(without_zero(value)?)?;
@@ -66,20 +54,6 @@ pub(super) fn check_size(name: &str, value: &[u8]) -> Result<(), &'static str> {
         true => Err("its value is too large for a variable, which holds 128 KiB"),
         false => Ok(()),
     }
-}
-
-/// Returns the other readers of quotes that do not get this value from the line for a shell.
-pub(super) fn misreaders(value: &str) -> Vec<Dialect> {
-    let is_spliced = value.contains('\'') && !shares_double_quotes(value);
-    let readers = [
-        (Dialect::Systemd, is_spliced || systemd(value).is_err()),
-        (
-            Dialect::Dotenv,
-            is_spliced || !value.contains('\'') && !fits_single_quotes(value),
-        ),
-    ];
-    let wrong = readers.into_iter().filter(|(_, is_wrong)| *is_wrong);
-    wrong.map(|(reader, _)| reader).collect()
 }
 
 fn shell(value: &str) -> String {

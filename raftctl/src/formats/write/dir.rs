@@ -30,7 +30,7 @@ pub(crate) fn write(pairs: &[Pair]) -> Written<Vec<(PathBuf, Bytes)>> {
 }
 
 /// Checks that a key is a path inside the folder.
-pub(super) fn check(key: &[u8]) -> Result<(), &'static str> {
+fn check(key: &[u8]) -> Result<(), &'static str> {
     if is_reserved(OsStr::from_bytes(key).as_ref()) {
         return Err("the export or the file system needs its name");
     }

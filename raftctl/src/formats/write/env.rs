@@ -5,9 +5,9 @@ use std::{collections::HashMap, sync::LazyLock};
 use bytes::Bytes;
 
 use super::{
-    Pair, Problem, Written,
+    Pair, Written,
     dialect::{self, Dialect},
-    each, text,
+    each,
 };
 use crate::output::{Exit, Failure, text::quote};
 
@@ -65,7 +65,7 @@ impl Naming<'_> {
 /// # Errors
 /// If two keys have the same variable.
 pub(crate) fn variables(pairs: &[Pair], naming: Naming) -> Result<Written<Vec<Variable>>, Failure> {
-    convert(pairs, naming, false, |_, name, value| {
+    convert(pairs, naming, |name, value| {
         dialect::check_size(&name, dialect::without_zero(value)?)?;
         Ok((name, value.clone()))
     })
@@ -80,48 +80,18 @@ pub(crate) fn write(
     naming: Naming,
     dialect: Dialect,
 ) -> Result<Written<String>, Failure> {
-    let is_shell = dialect == Dialect::Shell;
-    let mut misread = Vec::new();
-    let lines = convert(pairs, naming, !is_shell, |key, name, value| {
-        let line = dialect.line(&name, value)?;
-        if is_shell {
-            misread.extend(advice(&name, text(value)?).map(|it| Problem::new(key, it)));
-        }
-        Ok(line)
-    })?;
-    Ok(Written {
-        misread,
-        ..lines.map(|lines| lines.concat())
-    })
+    let lines = convert(pairs, naming, |name, value| dialect.line(&name, value))?;
+    Ok(lines.map(|lines| lines.concat()))
 }
 
-/// Says who misreads the line for a shell, and what to use instead. People give `.env` files to all of them.
-fn advice(name: &str, value: &str) -> Option<String> {
-    let needs = |reader: Dialect| {
-        let who = match reader {
-            Dialect::Dotenv => "a dotenv library",
-            _ => reader.format(),
-        };
-        match reader.line(name, value.as_bytes()) {
-            Ok(_) => format!("{who} needs --format {}", reader.format()),
-            Err(_) => format!("instead of {who}, use `raftctl exec` or --format json"),
-        }
-    };
-    let needs: Vec<_> = dialect::misreaders(value).into_iter().map(needs).collect();
-    (!needs.is_empty()).then(|| format!("its quotes are for a shell; {}", needs.join("; ")))
-}
-
-/// Names each pair and converts it. A protected variable is skipped. Any other key that fails is refused if `refuses`,
-/// and skipped otherwise.
+/// Names each pair and converts it. A key that would set a protected variable is unfit.
 fn convert<T>(
     pairs: &[Pair],
     naming: Naming,
-    refuses: bool,
-    mut convert: impl FnMut(&Bytes, String, &Bytes) -> Result<T, &'static str>,
+    mut convert: impl FnMut(String, &Bytes) -> Result<T, &'static str>,
 ) -> Result<Written<Vec<T>>, Failure> {
     // `keys` maps each variable to the key that sets it. `collision` describes the first two keys with one variable.
-    let mut keys = HashMap::new();
-    let (mut protected, mut collision) = (Vec::new(), None);
+    let (mut keys, mut collision) = (HashMap::new(), None);
     let written = each(pairs, |key, value| {
         let mut name = name(key)?;
         if !naming.keeps_case {
@@ -129,15 +99,10 @@ fn convert<T>(
         }
 
         if naming.protects(&name) {
-            let reason = format!(
+            return Err(format!(
                 "{name} changes how programs run; if you trust all who can write the key, add \
                  --allow {name}"
-            );
-            protected.push(Problem {
-                kind: Some("protected"),
-                ..Problem::new(key, reason)
-            });
-            return Ok(None);
+            ));
         }
 
         if let Some(other) = keys.insert(name.clone(), key) {
@@ -145,25 +110,18 @@ fn convert<T>(
             collision.get_or_insert(format!("the keys {other} and {key} both set {name}"));
         }
 
-        Ok(Some(convert(key, name, value)?))
+        Ok(convert(name, value)?)
     });
 
-    if let Some(message) = collision {
-        return Err(Failure::new(Exit::ERROR, "name_collision", message)
-            .with_hint("rename one of them, or choose a longer prefix"));
+    match collision {
+        None => Ok(written),
+        Some(message) => Err(Failure::new(Exit::ERROR, "name_collision", message)
+            .with_hint("rename one of them, or choose a longer prefix")),
     }
-
-    // Drop the `None` of each protected key. Add those keys to `skipped` last, so that they are never refused.
-    let mut written = written.map(|all| all.into_iter().flatten().collect());
-    if refuses {
-        written.refused = std::mem::take(&mut written.skipped);
-    }
-    written.skipped.extend(protected);
-    Ok(written)
 }
 
 /// Returns the variable of a key in the letter case of the key: `db_host` for `db/host`.
-pub(super) fn name(key: &[u8]) -> Result<String, &'static str> {
+fn name(key: &[u8]) -> Result<String, &'static str> {
     let start = match key.first() {
         None => return Err("its name is empty"),
         Some(b'0'..=b'9') => "_",

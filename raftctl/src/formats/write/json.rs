@@ -22,12 +22,16 @@ pub(crate) fn write(pairs: &[Pair]) -> Written<String> {
 pub(crate) fn nested(pairs: &[Pair], types: &[Option<ValueType>]) -> Written<String> {
     let document = tree::document(pairs, types, |value| match value {
         Node::Binary(_) => Err("its value is not UTF-8"),
-        Node::Literal(text) if literal(text).is_none() => Ok(Some(
-            "its value becomes a string, because JSON lacks this notation of YAML",
-        )),
-        _ => Ok(None),
+        _ => Ok(()),
     });
     document.map(|it| serde_json::to_string_pretty(&it).expect("all names are strings") + "\n")
+}
+
+/// Whether a value may be a number or a boolean of YAML, but becomes a string in JSON, as `no` and `0644` do.
+pub(crate) fn is_inexact(value: &Node) -> bool {
+    // JSON has only strings for dates and times, so these lose nothing.
+    let is_time = |text: &str| text.contains(':') || text.matches('-').count() > 1;
+    matches!(value, Node::Literal(text) if literal(text).is_none() && !is_time(text))
 }
 
 /// Returns a literal in JSON, unless parsers of YAML disagree on it, as on `no` and `010`.

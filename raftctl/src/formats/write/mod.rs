@@ -1,7 +1,7 @@
 //! Writes keys as configuration for other programs.
 //!
-//! Each format is a function of keys and values. It never changes a value: it skips or refuses a key that it cannot
-//! hold, and says why.
+//! Each format is a function of keys and values. It never changes a value: it leaves out a key that it cannot
+//! hold, and says why. The caller decides whether the content can do without that key.
 
 pub(crate) mod csv;
 pub(crate) mod dialect;
@@ -13,8 +13,6 @@ pub(crate) mod yaml;
 
 use bytes::Bytes;
 
-use dialect::Dialect;
-
 /// A key and its value.
 pub(crate) type Pair = (Bytes, Bytes);
 
@@ -23,8 +21,6 @@ pub(crate) type Pair = (Bytes, Bytes);
 pub(crate) struct Problem {
     pub(crate) key: Bytes,
     pub(crate) reason: String,
-    /// It groups the warnings, if their reasons differ from key to key.
-    pub(crate) kind: Option<&'static str>,
 }
 
 impl Problem {
@@ -32,7 +28,6 @@ impl Problem {
         Self {
             key: key.clone(),
             reason: reason.into(),
-            kind: None,
         }
     }
 }
@@ -41,55 +36,32 @@ impl Problem {
 #[derive(Debug)]
 pub(crate) struct Written<T> {
     pub(crate) content: T,
-    /// The keys that the content can do without.
-    pub(crate) skipped: Vec<Problem>,
-    /// The keys without which the content must not be used.
-    pub(crate) refused: Vec<Problem>,
-    /// The keys in the content that other programs than its intended reader get wrong.
-    pub(crate) misread: Vec<Problem>,
+    /// The keys that the content lacks, because the format cannot hold them.
+    pub(crate) unfit: Vec<Problem>,
 }
 
 impl<T> Written<T> {
     pub(crate) fn map<U>(self, convert: impl FnOnce(T) -> U) -> Written<U> {
         Written {
             content: convert(self.content),
-            skipped: self.skipped,
-            refused: self.refused,
-            misread: self.misread,
+            unfit: self.unfit,
         }
     }
 }
 
-/// Returns the formats that can hold a key, by their names for `--format`.
-pub(crate) fn holders((key, value): &Pair) -> Vec<&'static str> {
-    let holds = |it: &Dialect| env::name(key).is_ok_and(|name| it.line(&name, value).is_ok());
-    let dialects = Dialect::ALL.into_iter().filter(holds);
-    let mut formats: Vec<_> = dialects.map(Dialect::format).collect();
-    if name_and_text(key, value).is_ok() {
-        formats.extend(["json", "yaml"]);
-    }
-    formats.extend(dir::check(key).ok().map(|()| "dir"));
-    formats
-}
-
-/// Converts each pair, or skips it with the reason that `convert` returns.
+/// Converts each pair, or leaves it out with the reason that `convert` returns.
 fn each<'a, T>(
     pairs: &'a [Pair],
     mut convert: impl FnMut(&'a Bytes, &'a Bytes) -> Result<T, String>,
 ) -> Written<Vec<T>> {
-    let (mut content, mut skipped) = (Vec::new(), Vec::new());
+    let (mut content, mut unfit) = (Vec::new(), Vec::new());
     for (key, value) in pairs {
         match convert(key, value) {
             Ok(converted) => content.push(converted),
-            Err(reason) => skipped.push(Problem::new(key, reason)),
+            Err(reason) => unfit.push(Problem::new(key, reason)),
         }
     }
-    Written {
-        content,
-        skipped,
-        refused: Vec::new(),
-        misread: Vec::new(),
-    }
+    Written { content, unfit }
 }
 
 /// Returns the pairs that are text.

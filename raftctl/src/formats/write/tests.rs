@@ -2,7 +2,7 @@ use std::process::Command;
 
 use saphyr_parser::{Event, Parser};
 
-use super::{env::Naming, *};
+use super::{dialect::Dialect, env::Naming, *};
 
 const TRICKY: &str =
     " it's \"$(echo x)\" `echo y` $HOME \\n \\\n\r\n\t# ü\x1b\u{85}\u{2028}\u{feff} ";
@@ -15,12 +15,8 @@ fn pairs<V: AsRef<[u8]>>(pairs: &[(&str, V)]) -> Vec<Pair> {
         .collect()
 }
 
-fn keys(problems: &[Problem]) -> Vec<&Bytes> {
-    problems.iter().map(|it| &it.key).collect()
-}
-
-fn skipped<T>(written: &Written<T>) -> Vec<&Bytes> {
-    keys(&written.skipped)
+fn unfit<T>(written: &Written<T>) -> Vec<&Bytes> {
+    written.unfit.iter().map(|problem| &problem.key).collect()
 }
 
 fn shell(pairs: &[Pair]) -> Written<String> {
@@ -33,13 +29,13 @@ fn keys_become_the_names_of_variables() {
     let pairs = pairs(&keys.map(|key| (key, "")));
     let written = shell(&pairs);
     assert_eq!(written.content, "DB_HOST=''\n_2FA_MAX_AGE=''\nA_B=''\n");
-    assert_eq!(skipped(&written), ["grün", "path", "ld/audit"]);
+    assert_eq!(unfit(&written), ["grün", "path", "ld/audit"]);
     let naming = Naming {
         allowed: &["LD_*".to_owned()],
         keeps_case: false,
     };
     let written = env::variables(&pairs, naming).unwrap();
-    assert_eq!(skipped(&written), ["grün", "path"]);
+    assert_eq!(unfit(&written), ["grün", "path"]);
 }
 
 #[test]
@@ -88,8 +84,14 @@ fn each_dialect_has_its_quotes() {
         ["a\r", "'a\r'", "", "\"a\r\"", ""],
         ["\u{ffff}", "'\u{ffff}'", "\u{ffff}", "", "'\u{ffff}'"],
     ];
+    let dialects = [
+        Dialect::Shell,
+        Dialect::Docker,
+        Dialect::Systemd,
+        Dialect::Dotenv,
+    ];
     for [value, spellings @ ..] in table {
-        for (dialect, spelling) in Dialect::ALL.into_iter().zip(spellings) {
+        for (dialect, spelling) in dialects.into_iter().zip(spellings) {
             let line = (!spelling.is_empty()).then(|| format!("A={spelling}\n"));
             assert_eq!(
                 dialect.line("A", value.as_bytes()).ok(),
@@ -104,42 +106,6 @@ fn each_dialect_has_its_quotes() {
 }
 
 #[test]
-fn a_file_for_a_shell_names_the_format_for_other_readers() {
-    let values = [("a", "it's"), ("b", "$a\n"), ("c", "a'\""), ("d", "${a}")];
-    let misread = shell(&pairs(&values)).misread;
-    let reasons: Vec<_> = misread
-        .iter()
-        .map(|it| (&it.key[..], &*it.reason))
-        .collect();
-    let both = "its quotes are for a shell; systemd needs --format systemd; a dotenv library \
-                needs --format dotenv";
-    let none = "its quotes are for a shell; instead of a dotenv library, use `raftctl exec` or \
-                --format json";
-    assert_eq!(reasons, [(&b"c"[..], both), (b"d", none)]);
-}
-
-#[test]
-fn newer_formats_refuse_what_they_cannot_hold() {
-    let pairs = pairs(&[
-        ("binary", &b"\xff"[..]),
-        ("grün", b""),
-        ("path", b""),
-        ("zero", b"\0"),
-    ]);
-    for dialect in [Dialect::Docker, Dialect::Systemd, Dialect::Dotenv] {
-        let written = env::write(&pairs, Naming::default(), dialect).unwrap();
-        assert_eq!(keys(&written.refused), ["binary", "grün", "zero"]);
-        assert_eq!(skipped(&written), ["path"]);
-    }
-    assert_eq!(
-        keys(&csv::write(&pairs).unwrap().refused),
-        ["binary", "zero"]
-    );
-    assert_eq!(holders(&pairs[0]), ["dir"]);
-    assert_eq!(holders(&pairs[1]), ["json", "yaml", "dir"]);
-}
-
-#[test]
 fn no_cell_is_a_formula() {
     let written = csv::write(&pairs(&[("@a", "=1+1"), ("b", "\",=1"), ("c", "x;=1;")])).unwrap();
     let lines = [
@@ -150,7 +116,6 @@ fn no_cell_is_a_formula() {
         "",
     ];
     assert_eq!(written.content, lines.join("\r\n"));
-    assert_eq!(keys(&written.misread), ["c"]);
 }
 
 #[test]
@@ -162,16 +127,31 @@ fn two_keys_cannot_set_one_variable() {
 }
 
 #[test]
-fn a_format_skips_the_values_that_it_cannot_hold() {
+fn a_format_names_the_values_that_it_cannot_hold() {
     let large = vec![b'x'; 128 * 1024];
     let pairs = pairs(&[("binary", &b"\xff"[..]), ("large", &large), ("zero", b"\0")]);
     let variables = env::variables(&pairs, Naming::default()).unwrap();
-    assert_eq!(skipped(&variables), ["large", "zero"]);
+    assert_eq!(unfit(&variables), ["large", "zero"]);
     let file = shell(&pairs);
-    assert_eq!(skipped(&file), ["binary", "zero"]);
-    assert_eq!(skipped(&json::write(&pairs)), ["binary"]);
-    assert_eq!(skipped(&yaml::write(&pairs)), ["binary"]);
+    assert_eq!(unfit(&file), ["binary", "zero"]);
+    assert_eq!(unfit(&csv::write(&pairs).unwrap()), ["binary", "zero"]);
+    assert_eq!(unfit(&json::write(&pairs)), ["binary"]);
+    assert_eq!(unfit(&yaml::write(&pairs)), ["binary"]);
     assert_eq!(dir::write(&pairs).content.len(), 3);
+}
+
+#[test]
+fn only_close_numbers_are_a_list_with_a_gap() {
+    let keys = "0 2 gap/0/a gap/2/a late/1 list/0 list/1 codes/200 codes/404 map/0 map/3 map/x";
+    assert_eq!(tree::gaps(keys.split(' ')), [("gap/", 0), ("late/", 1)]);
+}
+
+#[test]
+fn json_lacks_some_numbers_and_booleans_of_yaml() {
+    let is_inexact = |text: &str| json::is_inexact(&tree::Node::Literal(text.to_owned()));
+    assert!(["no", "On", "0644", "-.inf"].into_iter().all(is_inexact));
+    let exact = ["False", "~", "0x1F", "-1e-3", "2001-02-03", "12:30"];
+    assert!(!exact.into_iter().any(is_inexact));
 }
 
 #[test]
@@ -215,7 +195,7 @@ fn no_key_leaves_the_folder() {
     let good = ["a", "db/host", "..a", ".raftctlrc"];
     let all: Vec<_> = bad.iter().chain(&good).map(|key| (*key, "")).collect();
     let written = dir::write(&pairs(&all));
-    assert_eq!(skipped(&written), bad);
+    assert_eq!(unfit(&written), bad);
     let paths = written.content.iter().map(|(path, _)| path.to_str());
     assert_eq!(paths.collect::<Vec<_>>(), good.map(Some));
 }

@@ -1,6 +1,6 @@
 //! Builds a nested document from keys. It reverses the readers of JSON and YAML.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::types::ValueType;
@@ -69,6 +69,12 @@ impl Node {
         }
     }
 
+    /// Whether it is what a section without values becomes: a null, or an empty table or list.
+    fn is_empty_section(&self) -> bool {
+        self.is_empty()
+            || matches!(self, Self::Literal(text) if ["", "~", "null"].contains(&text.as_str()))
+    }
+
     /// Returns the table or the list with these values. The top level, at depth 0, is always a table.
     pub(crate) fn build(mut leaves: Vec<Leaf<'_>>, depth: usize) -> Self {
         // Take out the keys that list the names of this table. They are not members.
@@ -100,7 +106,10 @@ impl Node {
 
         // Turn each group into a nested table or list, unless it has only keys for names.
         for (name, leaves) in groups {
-            if members.get(name).is_some_and(|value| !value.is_empty()) {
+            if members
+                .get(name)
+                .is_some_and(|value| !value.is_empty_section())
+            {
                 // `a` has a value, so `a/b` stands beside it.
                 let values = leaves.into_iter().filter(|(rest, _)| !is_names(rest));
                 members.extend(values.map(|(rest, value)| (format!("{name}/{rest}"), value)));
@@ -127,78 +136,45 @@ impl Node {
         };
         Self::Table(members.into_iter().map(member).collect())
     }
-
-    /// Notes the tables below a path that were most likely a list or a section before single keys changed.
-    fn find_broken_shapes(&self, path: &str, problems: &mut Vec<Problem>) {
-        let members = match self {
-            Self::Table(members) => members,
-            Self::List(elements) => {
-                for (index, element) in elements.iter().enumerate() {
-                    element.find_broken_shapes(&format!("{path}{index}/"), problems);
-                }
-                return;
-            }
-            Self::Text(_) | Self::Binary(_) | Self::Literal(_) => return,
-        };
-        let mut note =
-            |key: &str, reason| problems.push(Problem::new(&Bytes::from(key.to_owned()), reason));
-
-        // Names such as ids and status codes are far apart.
-        let indexes: Option<Vec<_>> = members.keys().map(|name| shape::index(name)).collect();
-        let last = indexes.and_then(|indexes| indexes.into_iter().max());
-        if last.is_some_and(|last| (members.len()..2 * members.len()).contains(&last))
-            && !path.is_empty()
-        {
-            note(
-                path,
-                "its numbers have a gap, so it becomes a map and no list",
-            );
-        }
-
-        let is_null = |name| matches!(members.get(name), Some((_, Self::Literal(text))) if ["", "~", "null"].contains(&text.as_str()));
-        for name in members.keys() {
-            if name
-                .split_once('/')
-                .is_some_and(|(section, _)| is_null(section))
-            {
-                note(
-                    &format!("{path}{name}"),
-                    "its section is a key with the value null, so it stands beside that; delete that key",
-                );
-            }
-        }
-
-        for (name, (_, value)) in members {
-            value.find_broken_shapes(&format!("{path}{name}/"), problems);
-        }
-    }
 }
 
-/// Returns the document for pairs and their types. `check` refuses a value, or returns a warning.
+/// Returns the document for pairs and their types. `check` says why the format cannot hold a value.
 pub(super) fn document(
     pairs: &[Pair],
     types: &[Option<ValueType>],
-    check: impl Fn(&Node) -> Result<Option<&'static str>, &'static str>,
+    check: impl Fn(&Node) -> Result<(), &'static str>,
 ) -> Written<Node> {
-    let (mut leaves, mut refused, mut misread) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut leaves, mut unfit) = (Vec::new(), Vec::new());
     for ((key, value), value_type) in pairs.iter().zip(types) {
         let value = Node::of(value, *value_type);
         match (str::from_utf8(key), check(&value)) {
-            (Err(_), _) => refused.push(Problem::new(key, "its name is not UTF-8")),
-            (_, Err(reason)) => refused.push(Problem::new(key, reason)),
-            (Ok(name), Ok(warning)) => {
-                misread.extend(warning.map(|it| Problem::new(key, it)));
-                leaves.push((name, value));
-            }
+            (Err(_), _) => unfit.push(Problem::new(key, "its name is not UTF-8")),
+            (_, Err(reason)) => unfit.push(Problem::new(key, reason)),
+            (Ok(name), Ok(())) => leaves.push((name, value)),
         }
     }
 
     let content = Node::build(leaves, 0);
-    content.find_broken_shapes("", &mut misread);
-    Written {
-        content,
-        skipped: Vec::new(),
-        refused,
-        misread,
+    Written { content, unfit }
+}
+
+/// Returns the folders that become a table only because some of their numbers are missing, each with its first number.
+pub(crate) fn gaps<'a>(keys: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
+    // A name that is no index is `None`, so it sorts first.
+    let mut folders = BTreeMap::<_, BTreeSet<_>>::new();
+    for key in keys {
+        for (slash, _) in key.match_indices('/') {
+            let name = key[slash + 1..].split('/').next();
+            let indexes = folders.entry(&key[..=slash]).or_default();
+            indexes.insert(name.and_then(shape::index));
+        }
     }
+
+    let gap = |(folder, indexes): (_, BTreeSet<Option<usize>>)| {
+        let (first, last) = ((*indexes.first()?)?, (*indexes.last()?)?);
+        // Names such as ids and status codes are far apart.
+        let has_gap = (indexes.len()..2 * indexes.len()).contains(&last);
+        has_gap.then_some((folder, first))
+    };
+    folders.into_iter().filter_map(gap).collect()
 }

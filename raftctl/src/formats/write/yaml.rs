@@ -32,7 +32,7 @@ pub(crate) fn write(pairs: &[Pair]) -> Written<String> {
 }
 
 pub(crate) fn nested(pairs: &[Pair], types: &[Option<ValueType>]) -> Written<String> {
-    tree::document(pairs, types, |_| Ok(None)).map(|root| {
+    tree::document(pairs, types, |_| Ok(())).map(|root| {
         let mut text = String::new();
         node(&root, "", true, &mut text);
         text.split_off(1) + "\n"

@@ -29,7 +29,6 @@ use rustix::{
 use super::{
     attributes::{self, Writable},
     place::{self, PathTarget, is_mount_point},
-    replacement::warn_of_loss,
 };
 use crate::output::{
     self, Exit, Failure,
@@ -47,11 +46,6 @@ pub(crate) fn is_reserved(path: &Path) -> bool {
     let first = path.iter().next().unwrap_or_default().as_bytes();
     let rest = first.strip_prefix(RECORD.as_bytes());
     first == b"lost+found" || matches!(rest, Some([] | [b'-', ..]))
-}
-
-/// Whether a folder has anything that an export without keys would remove.
-pub(crate) fn has_files(target: &Path) -> bool {
-    record::items(target, false).any(|item| item.is_ok())
 }
 
 /// Replaces the files of a folder. Their paths must stay inside it, and must not be reserved.
@@ -109,13 +103,7 @@ pub(crate) fn replace(
     let write = || {
         let new = stage::build(&workspace, &target, root.iter().chain(&old), files, mode)?;
         record::write(record, &old, &new.items)?;
-        let must_swap = !is_fixed && !new.keeps_folders && !is_writable(&target);
-        if (must_swap || !is_fixed && new.keeps_folders)
-            && swap(&new.root, &target, old.is_empty())?
-        {
-            if must_swap {
-                warn_of_loss(&target);
-            }
+        if !is_fixed && new.keeps_folders && swap(&new.root, &target, old.is_empty())? {
             File::open(parent)?.sync_all()?;
             return rescue(&new.root, old.iter().chain(&new.items), parent);
         }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::system::{
     attributes,
-    replacement::{can_keep_in_place, overwrite, warn_of_loss},
+    replacement::{cannot_keep, check_in_place, overwrite},
 };
 
 /// Up to this many files and folders are synced one by one, at about a millisecond each. For more, the file system is
@@ -139,17 +139,17 @@ impl<'a> Builder<'a> {
         };
 
         // The new file cannot stand for the old one if it lacks an attribute, or if the old one has other links. Then
-        // stage a link to the old file instead, if possible. `finish` overwrites its content.
-        let is_kept = attributes::copy(&current, &old.metadata, &file, self.mode);
-        if !(is_kept && old.metadata.nlink() == 1) && can_keep_in_place(&current, self.mode) {
-            if self.link(old, &self.workspace.path, Path::new("link"))? {
-                self.shared.push((path, content));
-                return fs::rename(self.workspace.path.join("link"), staged);
-            }
-            warn_of_loss(&current);
+        // stage a link to the old file instead. `finish` overwrites its content.
+        if attributes::copy(&current, &old.metadata, &file, self.mode) && old.metadata.nlink() == 1
+        {
+            return Ok(());
         }
-
-        Ok(())
+        check_in_place(&current, self.mode)?;
+        if !self.link(old, &self.workspace.path, Path::new("link"))? {
+            return Err(cannot_keep(&current));
+        }
+        self.shared.push((path, content));
+        fs::rename(self.workspace.path.join("link"), staged)
     }
 
     /// Gives an old file another name. Returns false if the file system refuses.
@@ -167,6 +167,11 @@ impl<'a> Builder<'a> {
     }
 
     fn finish(self) -> io::Result<Staged> {
+        // The target must then be updated file by file. Refuse before the first file changes.
+        if !self.keeps_folders && !super::is_writable(self.target) {
+            return Err(cannot_keep(self.target));
+        }
+
         for (path, (_, mode)) in &self.folders {
             if mode & 0o700 != 0o700 {
                 attributes::set_mode(&File::open(self.root.join(path))?, *mode)?;

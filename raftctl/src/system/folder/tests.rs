@@ -68,7 +68,6 @@ fn listed(root: &Path) -> Vec<String> {
 #[test]
 fn files_and_folders_come_and_go() {
     in_both_ways(|_, target| {
-        assert!(!has_files(target));
         let first = files(&[("a", "1"), ("b/c/d", "2"), ("e/f", "3"), ("e/g", "4")]);
         replace(target, &first, None).unwrap();
         let second = files(&[("a/x/y", "5"), ("b", "6"), ("e/f", "7")]);
@@ -77,7 +76,6 @@ fn files_and_folders_come_and_go() {
         for (path, content) in second {
             assert_eq!(fs::read(target.join(path)).unwrap(), content);
         }
-        assert!(has_files(target));
         replace(target, &[], None).unwrap();
         assert!(listed(target).is_empty());
     });

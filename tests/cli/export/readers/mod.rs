@@ -49,49 +49,39 @@ async fn variables_arrive_unchanged() {
     let all: BTreeMap<_, _> = values.map(|(n, value)| (format!("V{n}"), value)).collect();
     let file = cluster.directory().join("variables");
     let path = file.to_str().expect("path");
-    let export = |namespace: &str, keys: &BTreeMap<String, String>, format: &str| {
-        let json = serde_json::to_vec(keys).expect("JSON");
-        let imported = raftctl.run_with_input(&json, &["import", namespace, "--format=json"]);
-        assert_eq!(imported.code, 0, "{}", imported.stderr);
-        let exported = raftctl.run(&["export", namespace, path, "--format", format, "--verbose"]);
+    let json = serde_json::to_vec(&all).expect("JSON");
+    let imported = raftctl.run_with_input(&json, &["import", "default", "--format=json"]);
+    assert_eq!(imported.code, 0, "{}", imported.stderr);
+
+    // Each format, its readers, and the least number of values that it holds.
+    let formats = [
+        ("systemd", &["systemd"][..], all.len()),
+        ("env", &["sh", "bash"], all.len()),
+        ("dotenv", &["python-dotenv", "node-dotenv"], all.len() / 3),
+    ];
+    for (format, readers, least) in formats {
+        let line = [
+            "-o",
+            "json",
+            "export",
+            "default",
+            path,
+            "--format",
+            format,
+            "--skip-unfit",
+        ];
+        let exported = raftctl.run(&line);
         assert_eq!(exported.code, 0, "{}", exported.stderr);
-        // The warnings only count these lines.
-        String::from_iter(
-            exported
-                .stderr
-                .split_inclusive('\n')
-                .filter(|it| it.contains("key \"")),
-        )
-    };
-    let check = |keys: &BTreeMap<String, String>, readers: &[&str]| {
+        let keys = exported.objects()[0]["keys"].to_string();
+        let keys: usize = keys.trim_matches('"').parse().expect("a count");
+        assert!(keys >= least, "{format} holds {keys} values");
+
         for reader in readers {
             let found = read(reader, &file);
-            for (name, value) in keys {
-                assert_eq!(found.get(name), Some(value), "{reader}");
-            }
+            let equal = all
+                .iter()
+                .filter(|(name, value)| found.get(*name) == Some(value));
+            assert_eq!(equal.count(), keys, "{reader}");
         }
-    };
-    export("systemd", &all, "systemd");
-    check(&all, &["systemd"]);
-    let warnings = export("shell", &all, "env");
-    check(&all, &["sh", "bash"]);
-
-    // The warnings of `env` tell which values suit the others.
-    let without = |text: &str| {
-        let mut keys = all.clone();
-        for line in warnings.lines().filter(|line| line.contains(text)) {
-            keys.remove(line.split('"').nth(1).expect("a key"));
-        }
-        assert!(keys.len() > all.len() / 3);
-        keys
-    };
-    let libraries = ["python-dotenv", "node-dotenv"];
-    let (common, held) = (
-        without("its quotes"),
-        without("instead of a dotenv library"),
-    );
-    assert_eq!(export("common", &common, "env"), "");
-    check(&common, &[&libraries[..], &["systemd"]].concat());
-    export("dotenv", &held, "dotenv");
-    check(&held, &libraries);
+    }
 }

@@ -1,107 +1,100 @@
 //! Looks up the keys of an export in Redis: those in the way before it, and those that were evicted after it.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use common::types::{BloomBlock, Element, Entry, Revision, StreamId, ValueType};
+use common::types::{Entry, List, Moment, Revision};
 use indicatif::ProgressBar;
 
-use super::target::Target;
-use crate::{
-    operations::export::{Export, Reading, Receiver, Resumable},
-    output::Failure,
+use super::{
+    OnConflict,
+    target::{Target, check_fit, exists, no_room},
 };
+use crate::{operations::export::Export, output::Failure, waiting::large};
 
-/// A key of the export, and whether Redis has it.
-pub(super) struct Found {
-    pub(super) key: Bytes,
-    pub(super) create_revision: Revision,
-    /// When it expires.
-    pub(super) end: Option<Instant>,
-    pub(super) is_in_redis: bool,
+pub(super) struct Check<'a> {
+    pub(super) export: &'a Export<'a>,
+    pub(super) target: &'a Target,
+    pub(super) bar: &'a ProgressBar,
 }
 
-/// Passes each key of an export to `visit`.
-pub(super) async fn look_up(
-    export: &Export<'_>,
-    target: &Target,
-    bar: &ProgressBar,
-    visit: &mut dyn FnMut(Found) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let mut check = Check {
-        target,
-        bar,
-        visit,
-        keys: Vec::new(),
-        last: None,
-        read_at: Instant::now(),
-    };
-    let reading = Reading {
-        keys_only: true,
-        ..Reading::default()
-    };
+impl Check<'_> {
+    /// Fails if Redis cannot hold a key, or has one that is in the way.
+    pub(super) async fn before(&self, skips_unfit: bool) -> Result<(), Failure> {
+        let target = self.target;
+        let may_conflict = target.on_conflict == OnConflict::Fail && target.has_keys;
 
-    bar.set_message("checking");
-    bar.set_position(0);
-    export.read_all(reading, &mut check).await?;
-    check.flush().await
-}
+        self.each_page(async |mut entries, _| {
+            if !skips_unfit {
+                entries.iter().try_for_each(check_fit)?;
+            }
 
-struct Check<'a> {
-    target: &'a Target,
-    bar: &'a ProgressBar,
-    visit: &'a mut dyn FnMut(Found) -> Result<(), Failure>,
-    /// The keys that are not looked up yet.
-    keys: Vec<Found>,
-    last: Option<Bytes>,
-    /// No TTL counts from before this time.
-    read_at: Instant,
-}
-
-impl Resumable for Check<'_> {
-    fn last(&self) -> Option<Bytes> {
-        self.last.clone()
+            entries.retain(|entry| may_conflict && check_fit(entry).is_ok());
+            let found = target.has(entries.iter().map(|entry| &entry.key)).await?;
+            match entries.iter().zip(found).find(|(_, is_found)| *is_found) {
+                Some((entry, _)) => Err(exists(&entry.key)),
+                None => Ok(()),
+            }
+        })
+        .await
     }
 
-    fn resume(&mut self) {}
-}
-
-impl Receiver for Check<'_> {
-    fn entry(&mut self, entry: &Entry, _: Option<ValueType>) -> Result<(), Failure> {
-        // A Bloom filter is not exported.
-        self.keys.extend(entry.bloom.is_none().then(|| Found {
-            key: entry.key.clone(),
-            create_revision: entry.create_revision,
-            end: entry.ttl.map(|ttl| self.read_at + ttl),
-            is_in_redis: false,
-        }));
-        self.last = Some(entry.key.clone());
-        Ok(())
-    }
-
-    fn block(&mut self, _: &BloomBlock) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    fn collection(&mut self, entry: &Entry, _: Option<StreamId>) -> Result<(), Failure> {
-        self.entry(entry, None)
-    }
-
-    fn element(&mut self, _: &Element) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> Result<(), Failure> {
-        let keys = std::mem::take(&mut self.keys);
-        self.bar.inc(keys.len() as u64);
-
-        let answers = self.target.has(keys.iter().map(|found| &found.key)).await?;
-        for (found, is_in_redis) in keys.into_iter().zip(answers) {
-            (self.visit)(Found {
-                is_in_redis,
-                ..found
-            })?;
+    /// Fails if Redis has lost a key of the exported revision.
+    pub(super) async fn after(&self, exported: Revision) -> Result<(), Failure> {
+        let target = self.target;
+        if target.evictions().await == Some(0) {
+            return Ok(());
         }
-        Ok(())
+
+        self.each_page(async |mut entries, read_at| {
+            entries.retain(|entry| entry.create_revision <= exported && check_fit(entry).is_ok());
+            let found = target.has(entries.iter().map(|entry| &entry.key)).await?;
+
+            let mut missing = entries.iter().zip(found).filter(|(_, is_found)| !is_found);
+            let is_alive = |entry: &Entry| entry.ttl.is_none_or(|ttl| ttl > read_at.elapsed());
+            match missing.find(|(entry, _)| is_alive(entry)) {
+                Some((entry, _)) => Err(no_room(&entry.key)),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Lists the keys without values, and passes on each page. No TTL in it counts from before the time that comes with it.
+    async fn each_page(
+        &self,
+        visit: impl AsyncFn(Vec<Entry>, Instant) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let (export, mut moment) = (self.export, self.export.moment);
+        let mut list = List {
+            namespace: export.namespace.to_owned(),
+            prefix: export.targets[0].prefix().clone(),
+            keys_only: true,
+            ..List::default()
+        };
+        self.bar.set_message("checking");
+        self.bar.set_position(0);
+
+        loop {
+            let read_at = Instant::now();
+            let read = async || {
+                let client = export.client;
+                client
+                    .list_typed(list.clone(), moment, Default::default())
+                    .await
+            };
+            let mut page = large::outlast(export.output, read).await?.page;
+            moment = moment.and(Some(Moment::Revision(page.revision)));
+
+            // The export omits a key whose TTL has passed.
+            page.entries
+                .retain(|entry| entry.ttl != Some(Duration::ZERO));
+            self.bar.inc(page.entries.len() as u64);
+            visit(page.entries, read_at).await?;
+
+            list.page = page.next;
+            if list.page.is_none() {
+                return Ok(());
+            }
+        }
     }
 }

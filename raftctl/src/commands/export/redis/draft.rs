@@ -25,8 +25,6 @@ const MAX_ELEMENTS: usize = 1000;
 #[derive(Default)]
 pub(super) struct Commands {
     pub(super) pipeline: Pipeline,
-    /// The position of each command that adds a pending item, and the name of its stream.
-    pub(super) claims: Vec<(usize, Bytes)>,
     /// The drafts that these commands create.
     pub(super) started: Vec<Bytes>,
 }
@@ -227,7 +225,7 @@ impl Draft {
                     .arg(("CREATECONSUMER", stream, names));
             }
             GroupRow::Pending(item) => {
-                commands.claims.push((pipeline.len(), self.key.clone()));
+                // Redis ignores this if the item was deleted from the stream, as it does when a consumer claims it.
                 let names = (&item.group[..], &item.consumer[..]);
                 pipeline
                     .cmd("XCLAIM")

@@ -5,21 +5,18 @@ use std::{collections::HashSet, time::Instant};
 use bytes::Bytes;
 use common::{
     json::Fields,
-    types::{
-        BloomBlock, Collection, CollectionKind, Element, Entry, Revision, StreamId, ValueType,
-    },
+    types::{BloomBlock, Collection, CollectionKind, Element, Entry, StreamId, ValueType},
 };
 use indicatif::ProgressBar;
-use redis::Value;
 
 use super::{
     OnConflict,
     draft::{Commands, Draft},
-    target::{Content, Key, Stored, Target, exists},
+    target::{Content, Key, Stored, Target, check_fit, exists},
 };
 use crate::{
     formats::read::excerpt,
-    operations::export::{Receiver, Resumable},
+    operations::export::Receiver,
     output::{Failure, Output, Tally},
 };
 
@@ -38,56 +35,50 @@ struct Batch {
 
 pub(super) struct Keys<'a> {
     target: &'a Target,
+    skips_unfit: bool,
     bar: &'a ProgressBar,
     output: &'a Output,
     batch: Batch,
     draft: Option<Draft>,
     /// The drafts that Redis may have.
     sent_drafts: HashSet<Bytes>,
-    /// The collections whose draft Redis has evicted.
-    pub(super) lost: HashSet<Bytes>,
-    last: Option<Bytes>,
     /// The time from which the TTLs count.
     read_at: Instant,
     /// The collections of the current page that Redis has, and that must stay.
     existing: HashSet<Bytes>,
     warnings: Tally,
-    /// The last warning. A stream may repeat it for each of its pending items.
-    last_warning: String,
     pub(super) stored: u64,
     pub(super) skipped: u64,
-    pub(super) revision: Revision,
 }
 
 impl<'a> Keys<'a> {
-    pub(super) fn new(target: &'a Target, bar: &'a ProgressBar, output: &'a Output) -> Self {
+    pub(super) fn new(
+        target: &'a Target,
+        skips_unfit: bool,
+        bar: &'a ProgressBar,
+        output: &'a Output,
+    ) -> Self {
         Self {
             target,
+            skips_unfit,
             bar,
             output,
             batch: Batch::default(),
             draft: None,
             sent_drafts: HashSet::new(),
-            lost: HashSet::new(),
-            last: None,
             read_at: Instant::now(),
             existing: HashSet::new(),
             warnings: Tally::default(),
-            last_warning: String::new(),
             stored: 0,
             skipped: 0,
-            revision: 0,
         }
     }
 
     /// Counts a warning about a key. `text` follows its name.
-    pub(super) fn remark(&mut self, key: &[u8], text: &str) {
+    fn remark(&mut self, key: &[u8], text: &str) {
         let warning = format!("key {} {text}", excerpt(key));
-        if warning != self.last_warning {
-            self.bar.suspend(|| self.output.verbose(&warning));
-            self.warnings.add(text, &warning);
-            self.last_warning = warning;
-        }
+        self.bar.suspend(|| self.output.verbose(&warning));
+        self.warnings.add(text, &warning);
     }
 
     /// Prints a warning for each kind of remark.
@@ -110,17 +101,6 @@ impl<'a> Keys<'a> {
         ));
     }
 
-    /// Deletes the draft of a collection that ends early.
-    fn abandon(&mut self) {
-        if let Some(draft) = self.draft.take() {
-            self.batch
-                .drafts
-                .pipeline
-                .cmd("UNLINK")
-                .arg(&draft.name[..]);
-        }
-    }
-
     /// Sends the batch: first the elements, and then the keys that are complete.
     pub(super) async fn send(&mut self) -> Result<(), Failure> {
         let Batch {
@@ -131,15 +111,7 @@ impl<'a> Keys<'a> {
         }
 
         self.sent_drafts.extend(drafts.started);
-        let replies = self.target.run(drafts.pipeline).await?;
-        for (at, stream) in drafts.claims {
-            if replies.get(at) == Some(&Value::Array(Vec::new())) {
-                self.remark(
-                    &stream,
-                    "loses the pending items that were deleted from the stream",
-                );
-            }
-        }
+        self.target.run(drafts.pipeline).await?;
 
         // Each draft has a transaction of its own, because its rename fails if Redis has just evicted it.
         let groups = keys.chunk_by(|first, next| first.draft().or(next.draft()).is_none());
@@ -165,49 +137,20 @@ impl<'a> Keys<'a> {
                     first_existing.get_or_insert(&key.name);
                 }
                 Stored::Exists => self.skipped += 1,
-                Stored::Evicted => {
-                    self.lost.insert(key.name.clone());
-                    self.remark(
-                        &key.name,
-                        "is not exported: Redis has evicted its elements while they arrived",
-                    );
-                }
             }
         }
         first_existing.map_or(Ok(()), |key| Err(exists(key)))
     }
 
-    /// Deletes the drafts that an export leaves if it ends early. A warning names those that stay.
+    /// Deletes the drafts that an export leaves if it ends early.
     pub(super) async fn remove_drafts(&mut self) {
+        // Ignore a failure, because drafts also expire.
         let drafts = Vec::from_iter(self.sent_drafts.drain());
-        if self.target.remove(&drafts).await.is_err() {
-            for draft in &drafts {
-                self.remark(draft, "is an unfinished draft, and may stay in Redis");
-            }
-        }
-    }
-}
-
-impl Resumable for Keys<'_> {
-    fn last(&self) -> Option<Bytes> {
-        self.last.clone()
-    }
-
-    fn resume(&mut self) {
-        self.abandon();
-        if self.last.is_some() {
-            let text = "the leader has changed, so the remaining keys come from a later revision";
-            self.bar.suspend(|| self.output.note(text));
-        }
+        let _ = self.target.remove(&drafts).await;
     }
 }
 
 impl Receiver for Keys<'_> {
-    fn begin(&mut self, _: &[u8], revision: Revision) -> Result<(), Failure> {
-        self.revision = revision;
-        Ok(())
-    }
-
     async fn begin_page(&mut self, entries: &[Entry], read_at: Instant) -> Result<(), Failure> {
         self.read_at = read_at;
         if self.target.on_conflict != OnConflict::Skip || !self.target.has_keys {
@@ -225,19 +168,13 @@ impl Receiver for Keys<'_> {
     }
 
     fn wants(&mut self, entry: &Entry) -> bool {
-        if self.last.as_ref().is_some_and(|last| entry.key <= last) {
-            return false;
-        }
-        if entry.bloom.is_some() {
-            self.remark(
-                &entry.key,
-                "is skipped: Redis cannot take a Bloom filter of raftnode",
-            );
-            (self.skipped, self.last) = (self.skipped + 1, Some(entry.key.clone()));
+        if self.skips_unfit && check_fit(entry).is_err() {
+            self.remark(&entry.key, "is skipped: Redis cannot hold it");
+            self.skipped += 1;
             return false;
         }
         if self.existing.contains(&entry.key) {
-            (self.skipped, self.last) = (self.skipped + 1, Some(entry.key.clone()));
+            self.skipped += 1;
             return false;
         }
         if entry.lease.is_some() {
@@ -247,6 +184,9 @@ impl Receiver for Keys<'_> {
     }
 
     fn entry(&mut self, entry: &Entry, value_type: Option<ValueType>) -> Result<(), Failure> {
+        // The key may be newer than the check before the export.
+        check_fit(entry)?;
+
         // This is what TYPE tells a Redis client. Redis has no empty hashes.
         let fields = (value_type != Some(ValueType::Text)).then(|| Fields::parse(&entry.value));
         let Some(Fields(fields)) = fields.flatten().filter(|it| !it.0.is_empty()) else {
@@ -301,13 +241,13 @@ impl Receiver for Keys<'_> {
         Ok(())
     }
 
-    fn end_key(&mut self, entry: &Entry, is_whole: bool) {
-        self.last = Some(entry.key.clone());
-        if !is_whole {
-            return self.abandon();
-        }
-        if let Some(draft) = self.draft.take() {
-            self.batch.keys.push(draft.finish(&mut self.batch.drafts));
+    fn end_key(&mut self, _: &Entry, is_whole: bool) {
+        let drafts = &mut self.batch.drafts;
+        match self.draft.take() {
+            Some(draft) if is_whole => self.batch.keys.push(draft.finish(drafts)),
+            // The collection has expired while it was read.
+            Some(draft) => _ = drafts.pipeline.cmd("UNLINK").arg(&draft.name[..]),
+            None => {}
         }
     }
 

@@ -1,28 +1,21 @@
 //! `raftctl export NS redis://HOST/DB`: copies keys to Redis.
 //!
 //! [`keys`] and [`draft`] turn what an export reads into commands, and [`target`] sends them. [`check`] looks for keys that
-//! are in the way, and for those that Redis has evicted. So each key arrives whole, or is named.
+//! are in the way, and for those that Redis has evicted. So all keys of one revision arrive whole, or the export fails.
 
 mod check;
 mod draft;
 mod keys;
 mod target;
 
-use std::time::Instant;
-
 use common::types::WatchTarget;
-use indicatif::ProgressBar;
 
-use self::{
-    check::Found,
-    keys::Keys,
-    target::{Target, exists},
-};
+use self::{check::Check, keys::Keys, target::Target};
 use super::{Args, Invocation, OnConflict};
 use crate::{
-    operations::export::{Export, Reading},
+    operations::export::{Export, Reading, explain_lost_state},
     output::{
-        Exit, Failure, Record, Value, hint,
+        Failure, Record, Value,
         text::{counted, grouped},
     },
     redis_server::Server,
@@ -38,11 +31,6 @@ pub(super) async fn run(
     let on_conflict = args.on_conflict.unwrap_or(OnConflict::Fail);
     let client = args.config.startup.connect(invocation).await?;
     let target = Target::open(server, on_conflict).await?;
-    if !target.has_info {
-        output.shortfall(
-            "Redis refuses INFO to this user, so the export cannot tell whether it is one node of a cluster, and consumer groups lose their lag",
-        );
-    }
 
     let bar = output.progress(None, "{spinner} {msg} {human_pos} keys  {elapsed}");
     let export = Export {
@@ -54,24 +42,30 @@ pub(super) async fn run(
         output,
         progress: &|_| {},
     };
-    let mut keys = Keys::new(&target, &bar, output);
+    let check = Check {
+        export: &export,
+        target: &target,
+        bar: &bar,
+    };
+    let skips_unfit = args.config.select.skip_unfit;
+    let mut keys = Keys::new(&target, skips_unfit, &bar, output);
+
     let work = async {
-        if on_conflict == OnConflict::Fail && target.has_keys {
-            let mut refuse = |found: Found| match found.is_in_redis {
-                true => Err(exists(&found.key)),
-                false => Ok(()),
-            };
-            check::look_up(&export, &target, &bar, &mut refuse).await?;
-            bar.set_position(0);
-        }
+        check.before(skips_unfit).await?;
+
+        // What Redis has cannot be taken back. So the export continues from the history if the leader changes.
+        let reading = Reading {
+            uses_history: true,
+            ..Reading::default()
+        };
         bar.set_message("exporting");
-        export.read_all(Reading::default(), &mut keys).await?;
+        bar.set_position(0);
+        let read = export.read(&reading, &mut keys).await;
+        let revision = read.map_err(explain_lost_state)?.revision;
         keys.send().await?;
 
-        if target.evictions().await != Some(0) {
-            name_missing(&mut keys, &export, &target, &bar).await?;
-        }
-        Ok::<_, Failure>(())
+        check.after(revision).await?;
+        Ok::<_, Failure>(revision)
     };
 
     let mut signals = Signals::listen()?;
@@ -85,36 +79,20 @@ pub(super) async fn run(
     }
     bar.finish_and_clear();
 
-    let (stored, skipped, revision) = (keys.stored, keys.skipped, keys.revision);
-    let ended = ended.and(require_whole(keys.lost.len() as u64));
+    let (stored, skipped) = (keys.stored, keys.skipped);
     keys.warn();
-    if let Err(interrupted @ Failure::Silent(_)) = ended {
-        return Err(interrupted);
-    }
-
-    if let Some(evicted @ 1..) = target.evictions().await {
-        output.shortfall(format!(
-            "Redis has evicted {} during the export, so it may lack some; raise its maxmemory",
-            counted(evicted, "key")
-        ));
-    }
-    ended.map_err(|failure| match stored {
-        0 => failure,
-        _ => {
-            let message = format!("{}; exported {}", failure.cause(), counted(stored, "key"));
-            let resume = match on_conflict {
-                OnConflict::Overwrite => "run the same command again to export the rest",
-                OnConflict::Skip | OnConflict::Fail => "export the rest with --on-conflict skip",
-            };
-
-            // The cause must go first, unless it is a key in the way.
-            let remedy = failure
-                .hint()
-                .filter(|_| failure.exit() != Exit::PRECONDITION);
-            let hint = remedy.map_or(resume.into(), |remedy| hint![remedy, "; then ", resume]);
-            failure.retold(message).with_hint(hint)
+    let revision = ended.map_err(|failure| {
+        // Skipping the keys of this run would leave Redis with keys of two revisions.
+        let next = match on_conflict {
+            OnConflict::Fail => "repeat the export with --on-conflict overwrite",
+            OnConflict::Skip | OnConflict::Overwrite => "repeat the export",
+        };
+        match stored {
+            0 => failure,
+            _ => failure.after(&format!("exported {}", counted(stored, "key")), next),
         }
     })?;
+
     let record = Record::new()
         .json("namespace", &args.namespace)
         .field("keys", Value::Count(stored))
@@ -125,35 +103,4 @@ pub(super) async fn run(
         &record,
         format!("exported {stored}  skipped {skipped}  revision {revision}"),
     )
-}
-
-/// Names the exported keys that Redis no longer has.
-async fn name_missing(
-    keys: &mut Keys<'_>,
-    export: &Export<'_>,
-    target: &Target,
-    bar: &ProgressBar,
-) -> Result<(), Failure> {
-    let exported = keys.revision;
-    let mut name = |found: Found| {
-        let has_expired = found.end.is_some_and(|end| end <= Instant::now());
-        let was_stored = found.create_revision <= exported && !keys.lost.contains(&found.key);
-        if was_stored && !has_expired && !found.is_in_redis {
-            keys.remark(
-                &found.key,
-                "was exported, but Redis has evicted or deleted it",
-            );
-        }
-        Ok(())
-    };
-    check::look_up(export, target, bar, &mut name).await
-}
-
-/// Fails if some collections have not arrived.
-fn require_whole(lost: u64) -> Result<(), Failure> {
-    if lost == 0 {
-        return Ok(());
-    }
-    let message = format!("Redis has no room for {}", counted(lost, "key"));
-    Err(Failure::new(Exit::LIMIT, "incomplete", message).with_hint("raise its maxmemory"))
 }

@@ -1,19 +1,24 @@
 //! The Redis that an export writes to.
 
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Instant,
 };
 
 use bytes::Bytes;
-use redis::{Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, pipe};
+use common::types::Entry;
+use redis::{
+    Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value_ref, pipe,
+};
 
 use super::OnConflict;
 use crate::{
+    commands::export::select::refuse,
     formats::read::excerpt,
     operations::transfer::place::conflict,
-    output::Failure,
-    redis_server::{Server, evicted, info},
+    output::{Exit, Failure},
+    redis_server::{Server, evicted},
 };
 
 /// Redis deletes a key at once if its TTL passes within `PEXPIRE`. The rename of a draft would then fail.
@@ -58,8 +63,6 @@ pub(super) enum Stored {
     Whole,
     /// Another key is in its way.
     Exists,
-    /// Redis has evicted its draft.
-    Evicted,
 }
 
 pub(super) struct Target {
@@ -70,8 +73,6 @@ pub(super) struct Target {
     pub(super) has_keys: bool,
     /// Whether a consumer group knows how many items it has read, as from Redis 7 on.
     pub(super) counts_reads: bool,
-    /// Whether the user may ask for `INFO`.
-    pub(super) has_info: bool,
     /// The number of evictions before the export, if the server tells it.
     evicted: Option<u64>,
 }
@@ -79,6 +80,23 @@ pub(super) struct Target {
 /// Returns the error for a key that Redis already has.
 pub(super) fn exists(key: &[u8]) -> Failure {
     conflict(format!("key {} exists in Redis", excerpt(key)))
+}
+
+/// Returns the error for a key that Redis has evicted, before or after it was complete.
+pub(super) fn no_room(key: &[u8]) -> Failure {
+    let message = format!("Redis has evicted key {}", excerpt(key));
+    Failure::new(Exit::LIMIT, "incomplete", message).with_hint("raise its maxmemory")
+}
+
+/// Fails for a key that Redis cannot hold.
+pub(super) fn check_fit(entry: &Entry) -> Result<(), Failure> {
+    if entry.bloom.is_none() {
+        return Ok(());
+    }
+    let key = excerpt(&entry.key);
+    Err(refuse(&format!(
+        "key {key}: Redis cannot take a Bloom filter of raftnode"
+    )))
 }
 
 impl Target {
@@ -96,21 +114,21 @@ impl Target {
             cmd("MULTI").exec(&mut redis).map_err(failure)?;
             cmd("EXEC").exec(&mut redis).map_err(failure)?;
 
-            let fields = info(&mut redis, "default");
-            if fields.get("cluster_enabled").is_some_and(|it| it == "1") {
+            // Unlike `INFO`, `HELLO` needs no right.
+            let hello: BTreeMap<String, Value> = cmd("HELLO").query(&mut redis).unwrap_or_default();
+            let field = |name: &str| from_redis_value_ref::<String>(hello.get(name)?).ok();
+            if field("mode").is_some_and(|mode| mode == "cluster") {
                 return Err(Failure::usage(
                     format!("{} is one node of a Redis Cluster", server.name),
                     "export to a single Redis, and move its keys with `redis-cli --cluster import`",
                 ));
             }
-            let version = fields
-                .get("redis_version")
-                .and_then(|it| it.split('.').next()?.parse().ok());
+            let version =
+                field("version").and_then(|version| version.split('.').next()?.parse().ok());
             Ok(Self {
                 evicted: evicted(&mut redis),
                 redis: Arc::new(Mutex::new(Some(redis))),
                 has_keys: keys > 0,
-                has_info: !fields.is_empty(),
                 counts_reads: version.is_some_and(|major: u32| major >= 7),
                 server: Arc::new(server),
                 on_conflict,
@@ -188,6 +206,7 @@ impl Target {
     pub(super) async fn store(&self, keys: &[Key]) -> Result<Vec<Stored>, Failure> {
         let [
             Key {
+                name,
                 content:
                     Content::Draft {
                         draft,
@@ -205,8 +224,7 @@ impl Target {
         let mut question = pipe();
         question.cmd(counter).arg(&draft[..]);
         if self.run(question).await? != [Value::Int(count.cast_signed())] {
-            self.remove(std::slice::from_ref(draft)).await?;
-            return Ok(vec![Stored::Evicted]);
+            return Err(no_room(name));
         }
 
         // The rename of a draft that is gone fails. Any other refusal leaves the draft.
@@ -219,7 +237,7 @@ impl Target {
                     .await
                     .is_ok_and(|found| found == [false]) =>
             {
-                Ok(vec![Stored::Evicted])
+                Err(no_room(name))
             }
             stored => stored,
         }
