@@ -139,7 +139,7 @@ pub(crate) fn parse_state(text: &str) -> Result<Moment, &'static str> {
 #[derive(clap::Args, Clone, Copy, Debug)]
 #[group(id = "lifetime", multiple = false)]
 pub(crate) struct LifetimeArgs {
-    /// Expire the key after this duration, such as 30s or 7d
+    /// Expire the key after this duration, such as 30s or 7d; a number counts seconds
     #[arg(long, value_name = "DURATION", value_parser = parse_ttl)]
     ttl: Option<Duration>,
     /// Expire the key together with this lease

@@ -12,14 +12,14 @@ use std::time::Duration;
 use common::{
     Client, ClientConfig, Error,
     client::{Observer, Route},
-    transport::Credentials,
+    transport::{Credentials, parse_address},
     types::{Activity, ActivityRequest, MemberStatus},
 };
 use futures::future::join_all;
 
 use crate::{
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
-    connection::{credentials::Access, endpoint::parse_endpoint, saved::Saved},
+    connection::{credentials::Access, saved::Saved},
     operations::transfer::RETRY_TIMEOUT,
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
@@ -61,11 +61,6 @@ impl Invocation {
             .or(access.endpoints.first())
             .cloned()
             .unwrap_or_default();
-
-        // Only the token has selected the context, so the user may expect the default endpoint. Say where requests go.
-        if access.is_by_token {
-            output.note(format!("using the addresses of the context {cluster:?}"));
-        }
 
         Self {
             output,
@@ -204,7 +199,7 @@ impl Invocation {
     /// Without names, it returns all members. Followers then come first, because the leader has the most work.
     pub(crate) async fn routes(&self, names: &[String]) -> Result<Vec<(String, Route)>, Failure> {
         let is_address = |name: &String| name.contains(':') && !name.starts_with("id:");
-        let by_address = |name: &String| match parse_endpoint(name) {
+        let by_address = |name: &String| match parse_address(name) {
             Ok(address) => Ok((address.clone(), Route::from(address))),
             Err(message) => Err(Failure::usage(message, "use HOST:PORT")),
         };

@@ -83,7 +83,7 @@ async fn an_unknown_current_context_is_an_error_until_it_is_repaired() {
         home.edit("current = \"prod\"", "current = \"PROD\"");
         home.fails("whoami", 3, "the current context \"PROD\" does not exist");
         home.succeeds("version");
-        assert!(home.succeeds("context ls").stderr.contains("\"PROD\""));
+        home.succeeds("context ls");
         home.succeeds(repair);
         assert_eq!(home.whoami(&[], ""), "-@prod");
     }
@@ -92,7 +92,7 @@ async fn an_unknown_current_context_is_an_error_until_it_is_repaired() {
 }
 
 #[tokio::test]
-async fn variables_override_the_current_context_and_say_so() {
+async fn no_context_becomes_current_while_a_variable_overrides_it() {
     let cluster = Cluster::single(&[]).await;
     let (home, address) = (Home::new(), cluster.address(0));
     let odd = home.succeeds(&format!("login {address} --name a\x1b[2J"));
@@ -100,10 +100,12 @@ async fn variables_override_the_current_context_and_say_so() {
     home.succeeds(&format!("login {address} --name test"));
     let (context, endpoints) = (("RAFTCTL_CONTEXT", "test"), ("RAFTCTL_ENDPOINTS", address));
     let login = format!("login {address} --name prod");
-    for (variable, line) in [(context, login.as_str()), (endpoints, "context use prod")] {
-        let stderr = home.run_with(&[variable], line).stderr;
-        let warning = format!("warning: {} is set and overrides", variable.0);
-        assert!(stderr.starts_with(&warning), "{stderr}");
+    assert_eq!(home.run_with(&[endpoints], &login).code, 0);
+    let elsewhere = ("RAFTCTL_ENDPOINTS", "127.0.0.1:1");
+    for (variable, line) in [(context, login.as_str()), (elsewhere, "context use test")] {
+        let run = home.run_with(&[variable], line);
+        let error = format!("error: {} is set and overrides", variable.0);
+        assert!(run.code == 2 && run.stderr.starts_with(&error), "{run:?}");
     }
     assert_eq!(home.whoami(&[context], ""), "-@test");
     assert_eq!(home.run_with(&[context, endpoints], "whoami").code, 2);
@@ -137,11 +139,13 @@ async fn options_combine_only_with_a_context_of_the_same_cluster() {
 
     assert_eq!(home.whoami(&[], &format!("-e {closed}")), "ada@prod");
     assert_eq!(home.whoami(&[], "--token-file bob"), "bob@prod");
-    let noted = home.succeeds("whoami --token-file bob").stderr;
-    assert!(
-        noted.contains("addresses of the context \"prod\""),
-        "{noted}"
+    assert_eq!(
+        home.whoami(&[], &format!("-e https://{closed}")),
+        "ada@prod"
     );
+    home.fails(&format!("whoami -e http://{closed}"), 2, "plain text");
+    home.fails(&format!("whoami -e https://{open}"), 8, "asks for TLS");
+    home.fails(&format!("login https://{open}"), 8, "asks for TLS");
     let all = format!("--context prod -e {closed} --token-file bob");
     assert_eq!(home.whoami(&[], &all), "bob@prod");
     let foreign = "does not belong to the context \"test\"";

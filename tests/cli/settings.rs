@@ -75,7 +75,7 @@ async fn a_new_etcd_namespace_takes_no_default_ttl() {
 }
 
 #[tokio::test]
-async fn a_dry_run_and_a_warning_name_the_evicted_keys() {
+async fn a_dry_run_and_the_question_name_the_evicted_keys() {
     let cluster = Cluster::single(&[]).await;
     let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
     fill_cache(&cluster, "cache").await;
@@ -102,7 +102,12 @@ async fn a_dry_run_and_a_warning_name_the_evicted_keys() {
     http.send("PUT", "/v1/ns/new?dry_run", &[]).expect(200);
     http.get("/v1/ns/new").expect(404);
     let set = run(&raftctl, "--no-input ns set cache --max-keys 10");
-    assert!(set.code == 0 && set.stderr.ends_with(effect), "{set:?}");
+    assert!(
+        set.code == 10 && set.stderr.contains(effect.trim_end()),
+        "{set:?}"
+    );
+    assert_eq!(object(&raftctl, "ns describe cache")["keys"], 100);
+    done(&raftctl, "ns set cache --max-keys 10 --yes");
     assert_eq!(object(&raftctl, "ns describe cache")["keys"], 10);
 }
 

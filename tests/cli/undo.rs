@@ -235,10 +235,9 @@ async fn an_undo_spares_the_rest_of_a_pipeline_and_a_new_list() {
     let before = write(&raftctl, "undo default color --yes");
     assert_eq!(redis.run("GET color; RPUSH old a b c"), "green; 3");
     assert_eq!(redis.run("RENAME old new; SET color black"), "OK; OK");
-    has(
-        &run(&raftctl, &format!("undo default --to {before} --yes")).stderr,
-        "key \"new\" is skipped",
-    );
+    let rollback = run(&raftctl, &format!("undo default --to {before} --yes"));
+    has(&rollback.stderr, "key \"new\" is skipped");
+    assert_eq!(rollback.code, 1);
     assert_eq!(redis.run("GET color; LLEN new"), "green; 3");
 }
 

@@ -22,9 +22,13 @@ pub(super) struct FormatArgs {
 }
 
 impl FormatArgs {
+    /// Returns the format that the command line names.
+    pub(super) fn option(&self) -> Option<Format> {
+        self.json.then_some(Format::Json).or(self.output)
+    }
+
     pub(super) fn resolve(&self) -> Result<Format, Failure> {
-        let option = self.json.then_some(Format::Json).or(self.output);
-        option.map_or_else(from_variable, Ok)
+        self.option().map_or_else(from_variable, Ok)
     }
 }
 

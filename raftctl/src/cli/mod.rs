@@ -1,6 +1,7 @@
 //! The command line: global options, and a variant for each command.
 
 mod advice;
+mod check;
 mod format;
 mod guess;
 pub(crate) mod help;
@@ -8,7 +9,6 @@ mod words;
 
 use std::{
     ffi::OsString,
-    os::unix::ffi::OsStrExt,
     time::{Duration, Instant},
 };
 
@@ -277,12 +277,7 @@ impl Cli {
     /// A message from clap, help and version included.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let error = match Self::as_typed(arguments) {
-            Ok(mut cli) => {
-                if let Command::Watch(args) = &mut cli.command {
-                    args.look_for_command(arguments);
-                }
-                return Ok(cli);
-            }
+            Ok(cli) => return Ok(cli),
             Err(error) => error,
         };
 
@@ -303,40 +298,74 @@ impl Cli {
 
     /// Parses the command line without guessing.
     fn as_typed(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        // A value may begin with a dash, but clap takes it for an option. So try two other readings before failing.
-        Self::try_parse_from(arguments).or_else(|error| {
-            Self::with_option_as_value(arguments)
-                .or_else(|| Self::with_dashed_value(arguments))
-                .ok_or(error)
-        })
+        let cli = match Self::try_parse_from(arguments) {
+            Ok(cli) => check::line(arguments, |command| command).map(|()| cli),
+            Err(error) => Self::with_dashed_value(arguments, error),
+        }?;
+
+        match cli.misreading(arguments) {
+            Some(message) => Err(clap::Error::raw(
+                ErrorKind::ArgumentConflict,
+                format!("{message}\n"),
+            )),
+            None => Ok(cli),
+        }
     }
 
-    /// Parses a command line whose last word is a value that looks like a short option. `put NS KEY -h` must store
-    /// "-h", and not print help.
-    fn with_option_as_value(arguments: &[OsString]) -> Option<Self> {
-        let (last, before) = arguments.split_last()?;
-        let after_dash = last.as_encoded_bytes().strip_prefix(b"-")?;
-        if after_dash.starts_with(b"-") {
-            return None;
+    /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`. Returns `error`
+    /// for any other line.
+    fn with_dashed_value(arguments: &[OsString], error: clap::Error) -> Result<Self, clap::Error> {
+        // Help has the exit code 0, so a script would believe that `put NS KEY -h` has stored its value.
+        if let [before @ .., last] = arguments
+            && last == "-h"
+            && let Ok(cli) = Self::try_parse_from(before)
+            && matches!(&cli.command, Command::Put(args) if args.value.is_none())
+        {
+            let message = "-h is in the place of the value\n\n  tip: --value=-h stores it, and --help prints the help\n";
+            return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
         }
 
-        let cli = Self::try_parse_from(before.iter().chain([&"--".into(), last])).ok()?;
-        let is_value = cli.command.value()? == last.as_bytes();
-        is_value.then_some(cli)
+        let lenient = |command: clap::Command| {
+            let allow = |command: clap::Command| {
+                command.mut_arg("value", |value| value.allow_hyphen_values(true))
+            };
+            command
+                .mut_subcommand("put", allow)
+                .mut_subcommand("elect", allow)
+        };
+        let matches = lenient(Self::command()).try_get_matches_from(arguments);
+        let Ok(cli) = matches.and_then(|matches| Self::from_arg_matches(&matches)) else {
+            return Err(error);
+        };
+
+        match cli.command.value().map(|value| &value[..]) {
+            // This is a misspelled option.
+            Some([b'-', b'-', next, ..]) if next.is_ascii_alphabetic() => Err(error),
+            Some(_) => check::line(arguments, lenient).map(|()| cli),
+            None => Err(error),
+        }
     }
 
-    /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`.
-    fn with_dashed_value(arguments: &[OsString]) -> Option<Self> {
-        let allow = |command: clap::Command| {
-            command.mut_arg("value", |value| value.allow_hyphen_values(true))
-        };
-        let command = Self::command()
-            .mut_subcommand("put", allow)
-            .mut_subcommand("elect", allow);
-        let cli = Self::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()?;
+    /// Returns why the command would not do what a part of its line says.
+    fn misreading(&self, arguments: &[OsString]) -> Option<&'static str> {
+        let (access, format) = (&self.globals.access, self.globals.format.option());
+        let ends_with_script = matches!(arguments, [.., dashes, last] if dashes == "--" && last.as_encoded_bytes().starts_with(b"./"));
 
-        let is_misspelled_option = matches!(cli.command.value()?[..], [b'-', b'-', next, ..] if next.is_ascii_alphabetic());
-        (!is_misspelled_option).then_some(cli)
+        match &self.command {
+            Command::Ls(args)
+                if args.null && format.is_some_and(|format| format != Format::Plain) =>
+            {
+                Some("-0 prints only the keys, so it cannot print a table or JSON")
+            }
+            Command::Login(args) if access.names_other_than(&args.endpoint) => Some(
+                "a login takes no other cluster than its argument\n\n  tip: --name names the new context",
+            ),
+            // etcdctl runs that word.
+            Command::Watch(_) if ends_with_script => Some(
+                "watch runs no command after --\n\n  tip: --exec CMD runs one for each change; for a prefix, omit --",
+            ),
+            _ => None,
+        }
     }
 
     /// Returns the output of the command.
@@ -359,9 +388,10 @@ impl Cli {
 
         let access = match &self.command {
             // These commands ignore the saved contexts: a login names its cluster, and the others need none.
-            Command::Login(login) => {
-                Access::new(vec![login.endpoint.clone()], globals.access.token()?)
-            }
+            Command::Login(login) => Access::new(
+                vec![login.endpoint.address.clone()],
+                globals.access.token()?,
+            ),
             Command::Context(_) | Command::Completion(_) | Command::Man(_) | Command::Version => {
                 Access::new(Vec::new(), None)
             }

@@ -44,18 +44,18 @@ fn global_options_stand_before_or_after_the_command() {
         assert_eq!(globals.format.resolve().unwrap(), Format::Json);
         assert!(globals.quiet);
         assert_eq!(globals.timeout, Some(Duration::from_secs(2)));
-        assert_eq!(globals.access.endpoints, ["a:1", "b:7420"]);
+        assert_eq!(globals.access.typed(), " -e a:1,b:7420");
     }
 }
 
 #[test]
 fn a_value_may_begin_with_a_dash() {
-    for value in ["-5", "-", "-1,5", "-h", "-o", "-e", "-V"] {
+    for value in ["-5", "-", "-1,5", "-Xmx1g", "-V", "---"] {
         let cli = parse(&format!("put default k {value}")).unwrap();
         assert_eq!(cli.command.value(), Some(&Bytes::from(value)), "{value}");
     }
-    let cli = parse("elect default scheduler -h").unwrap();
-    assert_eq!(cli.command.value(), Some(&Bytes::from("-h")));
+    let cli = parse("elect default scheduler -x").unwrap();
+    assert_eq!(cli.command.value(), Some(&Bytes::from("-x")));
     // A misspelled option is no value.
     let error = parse("put default k --if-absnt").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnknownArgument);
@@ -66,6 +66,59 @@ fn a_value_may_begin_with_a_dash() {
     }
     assert!(parse("put default k v --yes").unwrap().globals.yes);
     assert!(!parse("put default k -- --yes").unwrap().globals.yes);
+}
+
+#[test]
+fn no_part_of_a_line_is_ignored_or_misread() {
+    for line in [
+        "del ns --prefix --dry-run",
+        "del ns --prefix -y",
+        "del ns --prefix --",
+        "ls ns --start -0",
+        "get ns k --default -ojson",
+        "put ns k --value --if-absent",
+        "put ns k -h",
+        "put ns k -o",
+        "-e a:1 get ns k -e b:1",
+        "-e a:1 get ns k --local",
+        "ns -o json ls -o plain",
+        "--json get ns k -o plain",
+        "-q put ns k -x -v",
+        "-o json ls ns -0",
+        "--context prod login a:1",
+        "-e b:1 login a:1",
+        "watch ns -- ./reload.sh",
+        "lock ns name --grace 5s",
+        "members add https://a:1",
+    ] {
+        assert!(parse(line).is_err_and(|error| error.use_stderr()), "{line}");
+    }
+
+    for line in [
+        "del ns --prefix=--dry-run",
+        "del ns --prefix -x",
+        "get ns k --default -1",
+        "put ns k --value -----BEGIN",
+        "exec ns -- program --prefix --help",
+        "-q -e a:1 get ns k -q -e a:1",
+        "-e a:1 get ns k --context prod",
+        "-o plain ls ns -0",
+        "-e a:1 login a:1",
+        "watch ns -- app",
+        "put ns k v --ttl 60 --timeout 0.5",
+        "lease grant 60",
+    ] {
+        assert!(parse(line).is_ok(), "{line}");
+    }
+}
+
+#[test]
+fn a_usage_error_repeats_no_part_of_a_value() {
+    let error = parse("put ns password my s3cret").unwrap_err().to_string();
+    assert!(
+        error.contains("quotes") && !error.contains("s3cret"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -174,7 +174,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let space = space(at).await?;
             let created = space.bloom_create(at.key.clone(), filter.clone()).await;
 
-            // With `--if-not-exists`, an existing filter is no error. Warn if it differs from the requested one.
+            // With `--if-not-exists`, an existing filter is no error, unless it differs from the requested one.
             if existing.if_not_exists
                 && matches!(
                     created,
@@ -182,9 +182,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 )
                 && let Some(found) = space.bloom_info(at.key.clone()).await?
             {
-                output.remark("the filter already exists; nothing was changed");
                 let advice = "a filter cannot be changed, so use another key";
-                differences(&found, &filter).warn("the filter", advice, output);
+                differences(&found, &filter).refuse("the filter", advice)?;
+                output.remark("the filter already exists; nothing was changed");
                 return Ok(());
             }
 

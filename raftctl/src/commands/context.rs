@@ -2,8 +2,8 @@
 
 use super::{Invocation, idempotent::IfExists};
 use crate::{
-    connection::{contexts::Contexts, credentials::warn_if_overridden},
-    output::{self, Failure, Output, Record, Tone, text::escape},
+    connection::{contexts::Contexts, credentials::require_no_override},
+    output::{Failure, Output, Record, Tone, text::escape},
 };
 
 /// The subcommands of `raftctl context`.
@@ -37,12 +37,6 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
 
     match command {
         Command::Ls => {
-            if let Err(failure) = contexts.find_current() {
-                output::warning(&format!(
-                    "{failure}; `raftctl context use NAME` selects one"
-                ));
-            }
-
             let records = contexts.list().map(|(name, context, is_current)| {
                 Record::new()
                     .field("name", name)
@@ -53,8 +47,8 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
             output.table(records)
         }
         Command::Use { name } => {
+            require_no_override(name, contexts.get(name)?)?;
             Contexts::select(name)?;
-            warn_if_overridden(name, contexts.get(name)?);
 
             let record = Record::new().field("name", name);
             output.done_as(

@@ -132,7 +132,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         return observe(&claim, &client, &mut Signals::listen()?).await;
     };
     if args.name.is_some() && words.command.len() < args.command.len() && !value.starts_with(b"-") {
-        crate::output::warning("the word after -- is the value; to run it, give a value before --");
+        return Err(Failure::usage(
+            "the word after -- could be the value or a command",
+            "for a value, write --value=TEXT; to run a command, give a value before --",
+        ));
     }
     let (mut supervisor, client) = args.program.begin(invocation).await?;
     claim

@@ -24,13 +24,13 @@ impl IfExists {
 
 #[derive(clap::Args, Clone, Copy, Debug, Default)]
 pub(crate) struct IfNotExists {
-    /// If it exists, succeed and leave it as it is; warn if its settings differ
+    /// If it exists, succeed and leave it as it is; fail if its settings differ
     #[arg(long)]
     pub(super) if_not_exists: bool,
 }
 
 impl IfNotExists {
-    /// Converts the result of a creation. If it exists, `compare` warns of other settings.
+    /// Converts the result of a creation. If it exists, `compare` fails for other settings.
     pub(super) async fn apply(
         self,
         result: Result<(), Failure>,
@@ -39,14 +39,11 @@ impl IfNotExists {
     ) -> Result<(), Failure> {
         let codes = [ErrorCode::NamespaceExists, ErrorCode::AccessExists];
         let exists = matches!(&result, Err(Failure::Api(error)) if codes.contains(&error.code()));
-        tolerate(result, output, |_| self.if_not_exists && exists)?;
-        if exists && let Err(failure) = compare().await {
-            let cause = failure.cause();
-            output.shortfall(format!(
-                "its settings may differ, and cannot be read: {cause}"
-            ));
+        let is_repeated = self.if_not_exists && exists;
+        if is_repeated {
+            compare().await?;
         }
-        Ok(())
+        tolerate(result, output, |_| is_repeated)
     }
 }
 
@@ -68,14 +65,15 @@ impl Differences {
         }
     }
 
-    /// Names the differences, if there are any.
-    pub(super) fn warn(&self, subject: &str, advice: &str, output: &Output) {
-        if !self.descriptions.is_empty() {
-            let all = self.descriptions.join(", ");
-            output.shortfall(format!(
-                "{subject} exists with other settings: {all}; {advice}"
-            ));
+    /// Fails if there are any differences.
+    pub(super) fn refuse(&self, subject: &str, advice: &str) -> Result<(), Failure> {
+        if self.descriptions.is_empty() {
+            return Ok(());
         }
+        let all = self.descriptions.join(", ");
+        let message = format!("{subject} exists with other settings: {all}");
+        let failure = Failure::new(Exit::PRECONDITION, "settings_differ", message);
+        Err(failure.unchanged().with_hint(advice))
     }
 }
 

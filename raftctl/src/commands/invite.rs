@@ -89,11 +89,6 @@ pub(super) async fn run(
     };
     let time = if cluster.is_closed { " within 1 h" } else { "" };
     output.note(format!("run this{time} {place}"));
-    if !is_here {
-        output.note(
-            "for a node on this machine, --same-machine chooses free ports and a data directory",
-        );
-    }
     let record = Record::new().field("command", &command);
     output.print_as(&record, || format!("{command}\n"))
 }

@@ -22,6 +22,9 @@ use crate::{
 /// The shortest time between two attempts to keep a lease alive.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 
+/// The most keys that a member lists for a lease.
+const SHOWN_KEYS: u64 = 1000;
+
 const GRANT: &str = "\
 Keys written with --lease ID expire together with the lease. A lease expires unless it is kept \
 alive within its TTL.";
@@ -38,7 +41,7 @@ pub(crate) enum Command {
     /// Grant a lease
     #[command(after_help = GRANT)]
     Grant {
-        /// Time until the lease expires unless it is kept alive: 1s to 3650d
+        /// Time until the lease expires unless it is kept alive: 1s to 3650d; a number counts seconds
         #[arg(value_parser = parse_lease_ttl)]
         ttl: Duration,
     },
@@ -70,9 +73,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         read: ReadArgs,
     },
-    /// Show a lease and its keys, at most 1000 of them
+    /// Show a lease and its keys
     ///
-    /// Plain output: the lease, then a line for each key: NAMESPACE, KEY.
+    /// With more than 1000 keys, it prints the first 1000, and the exit code is 1. Plain output: the lease, then a line for each key: NAMESPACE, KEY.
     Show {
         /// Lease
         #[arg(value_parser = parse_lease)]
@@ -170,18 +173,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                     .tone(Tone::Accent)
             };
             let attached: Vec<Record> = reply.keys.iter().map(key).collect();
-            let shown = attached.len() as u64;
             match keys {
                 true => output.table(attached)?,
                 false => output.print(&lease(&reply.lease).field("attached", attached))?,
             }
 
-            if shown < reply.lease.keys {
-                let (shown, all) = (grouped(shown), grouped(reply.lease.keys));
+            // The count may still include the keys of a deleted namespace, so only a full reply can lack any.
+            let (shown, all) = (reply.keys.len() as u64, reply.lease.keys);
+            if shown >= SHOWN_KEYS && shown < all {
+                let (shown, all) = (grouped(shown), grouped(all));
                 let message = format!("only the first {shown} of {all} keys are shown");
-                return Err(Failure::new(Exit::ERROR, "too_large", message).with_hint(
-                    "`raftctl lease ls` describes each lease, and `raftctl ls NS` shows the lease of each key",
-                ));
+                let hint = "`raftctl ls NS -o plain` lists all keys with their leases, and `raftctl lease ls` all leases";
+                return Err(Failure::new(Exit::ERROR, "too_large", message).with_hint(hint));
             }
             Ok(())
         }

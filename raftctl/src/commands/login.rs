@@ -1,13 +1,15 @@
 //! `raftctl login`: saves a cluster and its token, and makes it the default.
 
-use common::{token::Token, transport::Credentials};
+use common::{
+    token::Token,
+    transport::{Credentials, Endpoint},
+};
 
 use super::{Invocation, whoami};
 use crate::{
     connection::{
         contexts::{Context, Contexts},
-        credentials::{parse_token, warn_if_overridden},
-        endpoint::parse_endpoint,
+        credentials::{parse_token, require_no_override},
     },
     output::{Exit, Failure, text::escape},
     system::input,
@@ -17,8 +19,8 @@ use crate::{
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
     /// Address of a member
-    #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
-    pub(crate) endpoint: String,
+    #[arg(value_name = "HOST:PORT")]
+    pub(crate) endpoint: Endpoint,
     /// Name for the cluster [default: the address]
     #[arg(long)]
     name: Option<String>,
@@ -26,7 +28,7 @@ pub(crate) struct Args {
 
 /// Checks a token and stores it with the addresses of the members.
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let output = &invocation.output;
+    let (output, address) = (&invocation.output, &args.endpoint.address);
 
     // Load the contexts first, so that a damaged file fails before the user types a token.
     Contexts::load()?;
@@ -34,11 +36,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let given = invocation.credentials.as_ref().and_then(Credentials::token);
     let mut token = match given {
         Some(token) => Some(token.clone()),
-        None => ask(&args.endpoint, invocation).await?,
+        None => ask(address, invocation).await?,
     };
 
     // Check the token: connect with it, and ask the cluster who the sender is.
     let enter = async |token: Option<Token>| {
+        args.endpoint.check(token.is_some())?;
         let credentials = token.map(Credentials::new);
         let client = invocation
             .connect_with(|config| config.credentials = credentials)
@@ -61,16 +64,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
     let mut endpoints = client.addresses();
     // Put the given address first, because it may be the only one that works from here.
-    endpoints.retain(|address| *address != args.endpoint);
-    endpoints.insert(0, args.endpoint.clone());
+    endpoints.retain(|other| other != address);
+    endpoints.insert(0, address.clone());
 
-    let name = args.name.as_ref().unwrap_or(&args.endpoint);
+    let name = args.name.as_ref().unwrap_or(address);
     let context = Context {
         endpoints,
         token: token.map(|token| token.reveal()),
     };
-    Contexts::add(name, context.clone())?;
-    warn_if_overridden(name, &context);
+    require_no_override(name, &context)?;
+    Contexts::add(name, context)?;
 
     let name = escape(name);
     output.done_as(&sender, format!("{name} is now the default cluster"))

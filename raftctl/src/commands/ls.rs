@@ -26,7 +26,7 @@ If --limit leaves more keys, the token for --page is printed on stderr. It conti
 revision, and fails if the cluster no longer has that.
 
 The table has a header, even in a pipe, so a script needs -o plain or -0. Plain output escapes tabs, \
-newlines and backslashes. -0 prints the exact keys in any format, and fails at a key with a zero byte.
+newlines and backslashes. -0 prints the exact keys, and fails at a key with a zero byte.
 
 Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. With --keys-only: KEY.";
 
@@ -63,7 +63,7 @@ pub(crate) struct Args {
     keys_only: bool,
     /// Print only the keys, with a zero byte after each, for xargs -0
     #[arg(short = '0', long)]
-    null: bool,
+    pub(crate) null: bool,
     /// List in descending order
     #[arg(long)]
     reverse: bool,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use common::{
     Client, Error,
-    transport::Credentials,
+    transport::{Credentials, parse_address},
     types::{AddMemberRequest, Member, RemoveMemberRequest, SetMemberRequest},
 };
 use futures::future::join_all;
@@ -25,7 +25,6 @@ use crate::{
         effect::{Change, Counts, Effect},
         label,
     },
-    connection::endpoint::parse_endpoint,
     output::{
         self, Exit, Failure, Hint, PROGRESS, Record, Tone, Value, command, hint,
         shell::word,
@@ -71,7 +70,7 @@ pub(crate) enum Command {
         #[arg(value_name = "NAME")]
         name: Option<String>,
         /// Address of the node, for clients or for members
-        #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         address: String,
         /// Keep the node a learner: it replicates the log but does not vote
         #[arg(long)]
@@ -132,7 +131,7 @@ pub(crate) enum Command {
         #[arg(value_name = "MEMBER")]
         member: String,
         /// Address of the new node, for clients or for members
-        #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         address: String,
         #[command(flatten)]
         wait: WaitArgs,
@@ -144,10 +143,10 @@ pub(crate) enum Command {
         #[arg(value_name = "MEMBER")]
         member: String,
         /// New address for clients
-        #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint, group = "addresses")]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, group = "addresses")]
         addr: Option<String>,
         /// New address for members; the member must respond there
-        #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint, group = "addresses")]
+        #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, group = "addresses")]
         peer_addr: Option<String>,
     },
 }

@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 #[derive(clap::Args, Debug)]
 pub(super) struct ProgramArgs {
     /// Kill CMD if it takes longer than this to stop
-    #[arg(long, value_name = "DURATION", value_parser = duration(Duration::ZERO..=LONGEST_GRACE))]
+    #[arg(long, value_name = "DURATION", requires = "command", value_parser = duration(Duration::ZERO..=LONGEST_GRACE))]
     pub(super) grace: Option<Duration>,
     #[command(flatten)]
     pub(super) startup: StartupArgs,

@@ -153,7 +153,7 @@ async fn add(
     token::print(&token, &invocation.output)
 }
 
-/// Warns if a user has other grants or databases than these.
+/// Fails if a user has other grants or databases than these.
 async fn compare(
     name: &str,
     wanted: &[Grant],
@@ -183,8 +183,7 @@ async fn compare(
         differences.compare("databases", found.join(","), &databases);
         advice += &format!(" --databases {}", word(databases));
     }
-    differences.warn(&user.to_string(), &advice, &invocation.output);
-    Ok(())
+    differences.refuse(&user.to_string(), &advice)
 }
 
 /// Changes the grants of a user or a role, and the databases of a user.

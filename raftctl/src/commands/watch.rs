@@ -90,27 +90,12 @@ pub(crate) struct Args {
     /// Exit after this many changes, not counting --initial
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    #[arg(skip)]
-    ends_like_command: bool,
 }
 
 impl Args {
     /// Returns the namespace and the key or prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
         Some((&self.namespace, self.prefix.as_ref().or(self.key.as_ref())?))
-    }
-
-    /// Records whether the command line ends as in `watch NS -- CMD`. clap does not tell where `--` was.
-    pub(crate) fn look_for_command(&mut self, arguments: &[OsString]) {
-        let [.., dashes, last] = arguments else {
-            return;
-        };
-        let last = last.as_bytes();
-
-        // In `watch -- NS`, the word is the namespace. A word with a leading dash needs `--`, and `app/` is no command.
-        let selects_keys = self.prefix.is_some() || self.key.is_some();
-        let is_prefix = last.starts_with(b"-") || folder::is_named_like(last);
-        self.ends_like_command = dashes == "--" && selects_keys && !is_prefix;
     }
 
     fn options(&self) -> WatchOptions {
@@ -134,9 +119,6 @@ impl Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    if args.ends_like_command && args.exec.is_none() {
-        output.note("the word after -- is not run; --exec CMD runs a command for each change");
-    }
     let client = invocation.connect().await?;
 
     // A watch on a wrong name only stays silent, so point out the likely mistakes first.

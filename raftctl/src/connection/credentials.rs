@@ -13,17 +13,16 @@ use std::{
 use common::{
     text::read_file,
     token::{Token, TokenKind},
-    transport::Credentials,
+    transport::{Credentials, Endpoint},
 };
 
 use super::{
     contexts::{Context, Contexts},
-    endpoint::parse_endpoint,
     handshake, local,
     saved::Saved,
 };
 use crate::output::{
-    self, Failure,
+    Failure,
     shell::{option, word},
 };
 
@@ -48,8 +47,6 @@ pub(crate) struct Access {
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) context: Option<Saved>,
-    /// Whether only a token has selected the context. Without it, the default endpoint would be used.
-    pub(crate) is_by_token: bool,
 }
 
 impl Access {
@@ -58,7 +55,6 @@ impl Access {
             endpoints,
             credentials: token.map(Credentials::new),
             context: None,
-            is_by_token: false,
         }
     }
 
@@ -109,8 +105,14 @@ impl Access {
 pub(crate) struct AccessArgs {
     /// Addresses of members; one is enough [env: RAFTCTL_ENDPOINTS] [default: 127.0.0.1:7420]
     // Not clap's `env`: every usage error would show the option.
-    #[arg(short, long, global = true, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = parse_endpoint)]
-    pub(crate) endpoints: Vec<String>,
+    #[arg(
+        short,
+        long,
+        global = true,
+        value_name = "HOST:PORT,...",
+        value_delimiter = ','
+    )]
+    endpoints: Vec<Endpoint>,
 
     /// File with the token for a secured cluster [env: RAFTCTL_TOKEN has the token itself]
     #[arg(long, global = true, value_name = "FILE")]
@@ -135,7 +137,7 @@ pub(crate) struct AccessArgs {
 impl AccessArgs {
     /// Returns the options as a shell reads them, each after a space.
     pub(crate) fn typed(&self) -> String {
-        let endpoints = (!self.endpoints.is_empty()).then(|| self.endpoints.join(","));
+        let endpoints = (!self.endpoints.is_empty()).then(|| addresses(&self.endpoints).join(","));
         let token_file = self
             .token_file
             .as_ref()
@@ -152,6 +154,12 @@ impl AccessArgs {
         options.into_iter().flatten().collect()
     }
 
+    /// Returns whether the options name a cluster in another way than by this endpoint.
+    pub(crate) fn names_other_than(&self, endpoint: &Endpoint) -> bool {
+        let is_missing = !self.endpoints.is_empty() && !self.endpoints.contains(endpoint);
+        is_missing || self.context.is_some() || self.local.is_some()
+    }
+
     /// Returns the token of the option or the environment.
     pub(crate) fn token(&self) -> Result<Option<Token>, Failure> {
         match (&self.token_file, variable(TOKEN_VARIABLE)) {
@@ -166,7 +174,18 @@ impl AccessArgs {
     ///
     /// It may block for a handshake, so a task must not call it.
     pub(crate) fn resolve(&self) -> Result<Access, Failure> {
-        let mut access = self.choose()?;
+        // `--local` and `--context` name the cluster, so they ignore the environment.
+        let endpoints =
+            match self.endpoints.is_empty() && self.local.is_none() && self.context.is_none() {
+                true => parse_variable(&variable(ENDPOINTS_VARIABLE).unwrap_or_default())?,
+                false => self.endpoints.clone(),
+            };
+
+        // A context may supply the token, so only the choice shows whether the connection will use TLS.
+        let mut access = self.choose((!endpoints.is_empty()).then(|| addresses(&endpoints)))?;
+        for endpoint in &endpoints {
+            endpoint.check(access.credentials.is_some())?;
+        }
 
         // Read the token file again if its token is rejected later, so that a long command survives a rotation. A pipe
         // cannot be read twice.
@@ -179,24 +198,22 @@ impl AccessArgs {
         Ok(access)
     }
 
-    /// Tries each way to name a cluster, in the order of precedence.
-    fn choose(&self) -> Result<Access, Failure> {
-        // `--local` and `--context` name the cluster, so they ignore the environment.
+    /// Tries each way to name a cluster, in the order of precedence. `given` has the addresses of the option or of the
+    /// variable.
+    fn choose(&self, given: Option<Vec<String>>) -> Result<Access, Failure> {
         if let Some(directory) = &self.local {
             return local::access(directory.as_deref());
         }
-        let option = (!self.endpoints.is_empty()).then(|| self.endpoints.clone());
         if let Some(name) = &self.context {
             let token = self.token_file.as_deref().map(read_token).transpose()?;
-            return Access::of_context((name, Contexts::load()?.get(name)?), option, token);
+            return Access::of_context((name, Contexts::load()?.get(name)?), given, token);
         }
 
         // A variable may name a context, but `--endpoints` beats it.
         let token = self.token()?;
-        let listed = variable(ENDPOINTS_VARIABLE);
         let selected = variable(CONTEXT_VARIABLE);
-        if let (Some(name), None) = (&selected, &option) {
-            if listed.is_some() {
+        if let (Some(name), []) = (&selected, &self.endpoints[..]) {
+            if given.is_some() {
                 let message = format!("both {CONTEXT_VARIABLE} and {ENDPOINTS_VARIABLE} are set");
                 return Err(Failure::usage(message, "unset one, or give --context"));
             }
@@ -204,8 +221,8 @@ impl AccessArgs {
         }
 
         // Addresses or a token identify the cluster, and a context may supply the rest.
-        let has_endpoints = option.is_some() || listed.is_some();
-        let endpoints = endpoints(&self.endpoints, &listed.unwrap_or_default())?;
+        let has_endpoints = given.is_some();
+        let endpoints = given.unwrap_or_else(|| vec![DEFAULT_ENDPOINT.to_owned()]);
         if has_endpoints || token.is_some() {
             return complete_from_context(endpoints, has_endpoints, token, selected.as_deref());
         }
@@ -251,10 +268,7 @@ fn complete_from_context(
     let only = candidates.first().filter(|_| candidates.len() == 1);
 
     match preferred.or(only) {
-        Some(named) => Ok(Access {
-            is_by_token: !has_endpoints,
-            ..Access::of_context(*named, has_endpoints.then_some(endpoints), token)?
-        }),
+        Some(named) => Access::of_context(*named, has_endpoints.then_some(endpoints), token),
         None => Ok(Access::new(endpoints, token)),
     }
 }
@@ -265,19 +279,24 @@ fn variable(name: &str) -> Option<String> {
     Some(value.to_string_lossy().into_owned())
 }
 
-/// Warns about each variable that overrides a context that has become the current one.
-pub(crate) fn warn_if_overridden(name: &str, context: &Context) {
-    for (key, harmless) in [
-        (CONTEXT_VARIABLE, Some(name)),
-        (ENDPOINTS_VARIABLE, None),
-        (TOKEN_VARIABLE, context.token.as_deref()),
-    ] {
-        if variable(key).is_some_and(|value| Some(value.as_str()) != harmless) {
-            output::warning(&format!(
-                "{key} is set and overrides the context {name:?}; run `unset {key}`"
-            ));
+/// Fails if a variable would keep commands from using this context as the current one.
+pub(crate) fn require_no_override(name: &str, context: &Context) -> Result<(), Failure> {
+    let is_harmless = |key, value: &str| match key {
+        CONTEXT_VARIABLE => value == name,
+        TOKEN_VARIABLE => context.token.as_deref() == Some(value.trim()),
+        _ => parse_variable(value).is_ok_and(|listed| {
+            let is_saved = |endpoint: &Endpoint| context.endpoints.contains(&endpoint.address);
+            listed.iter().all(is_saved)
+        }),
+    };
+
+    for key in [CONTEXT_VARIABLE, ENDPOINTS_VARIABLE, TOKEN_VARIABLE] {
+        if variable(key).is_some_and(|value| !is_harmless(key, &value)) {
+            let message = format!("{key} is set and overrides the context {name:?}");
+            return Err(Failure::usage(message, format!("run `unset {key}`")));
         }
     }
+    Ok(())
 }
 
 fn stored_token(context: &Context) -> Option<Token> {
@@ -306,22 +325,15 @@ fn retain_current_owner(contexts: &mut Vec<Named<'_>>, endpoints: &[String]) {
     }
 }
 
-/// Returns the endpoints: the option, else the variable, else the default.
-fn endpoints(option: &[String], variable: &str) -> Result<Vec<String>, Failure> {
-    if !option.is_empty() {
-        return Ok(option.to_vec());
-    }
+fn addresses(endpoints: &[Endpoint]) -> Vec<String> {
+    Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.address.clone()))
+}
 
+/// Parses the variable with the endpoints.
+fn parse_variable(text: &str) -> Result<Vec<Endpoint>, Failure> {
     // Skip empty parts, because a list that a script builds often ends with a comma.
-    let mut listed = variable
-        .split(',')
-        .filter(|part| !part.trim().is_empty())
-        .peekable();
-    if listed.peek().is_none() {
-        return Ok(vec![DEFAULT_ENDPOINT.to_owned()]);
-    }
-
-    let endpoints = listed.map(parse_endpoint);
+    let listed = text.split(',').filter(|part| !part.trim().is_empty());
+    let endpoints = listed.map(str::parse::<Endpoint>);
     endpoints.collect::<Result<_, _>>().map_err(|message| {
         let message = format!("{ENDPOINTS_VARIABLE}: {message}");
         Failure::usage(message, "set it to HOST:PORT,... or unset it")
@@ -358,12 +370,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_option_beats_the_variable_and_the_variable_the_default() {
-        let option = ["a:1".to_owned()];
-        assert_eq!(endpoints(&option, "b:2").unwrap(), ["a:1"]);
-        assert_eq!(endpoints(&[], "b:2, c,").unwrap(), ["b:2", "c:7420"]);
-        assert_eq!(endpoints(&[], "").unwrap(), [DEFAULT_ENDPOINT]);
-        let failure = endpoints(&[], "b:port").unwrap_err();
+    fn the_variable_lists_endpoints() {
+        let listed = parse_variable("b:2, c,").unwrap();
+        assert_eq!(addresses(&listed), ["b:2", "c:7420"]);
+        assert!(parse_variable("").unwrap().is_empty());
+        let failure = parse_variable("b:port").unwrap_err();
         assert_eq!(failure.exit().0, 2);
         let message = "RAFTCTL_ENDPOINTS: \"port\" is not a port";
         assert_eq!(failure.to_string(), message);

@@ -6,10 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use clap::error::ErrorKind;
 use common::{text::read_file, transport::Credentials};
 
 use super::credentials::Access;
-use crate::output::{self, Failure, error::reason, shell::word};
+use crate::output::{Failure, error::reason, shell::word};
 
 /// The data directory of the service from the operating system's packages.
 const SERVICE_DIRECTORY: &str = "/var/lib/raftnoded";
@@ -55,7 +56,6 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
             endpoints: credentials.only().into_iter().map(str::to_owned).collect(),
             credentials: Some(credentials.with_reload(load)),
             context: None,
-            is_by_token: false,
         });
     }
 
@@ -71,7 +71,7 @@ fn default_directories() -> impl Iterator<Item = PathBuf> {
 /// Parses a command line, and accepts `--local DIR` for `--local=DIR`.
 ///
 /// The directory is optional, so the next word may be a command or an argument. It is the directory only if it
-/// looks like one, and the line is invalid otherwise.
+/// looks like one, and the line is invalid otherwise. A data directory that fits both ways is refused.
 pub(crate) fn parse_with_directory<T>(
     arguments: &[OsString],
     parse: impl Fn(&[OsString]) -> Result<T, clap::Error>,
@@ -86,20 +86,20 @@ pub(crate) fn parse_with_directory<T>(
     };
     let path = Path::new(next);
     let is_path = next.as_bytes().contains(&b'/');
+
+    let mut joined = arguments.to_vec();
+    joined.remove(at + 1);
+    joined[at].push("=");
+    joined[at].push(next);
+
     match &parsed {
-        Err(error) if error.use_stderr() && (is_path || path.is_dir()) => {
-            let mut joined = arguments.to_vec();
-            joined.remove(at + 1);
-            joined[at].push("=");
-            joined[at].push(next);
-            parse(&joined)
-        }
-        Ok(_) if path.join(TOKEN_FILE).exists() => {
+        Err(error) if error.use_stderr() && (is_path || path.is_dir()) => parse(&joined),
+        Ok(_) if path.join(TOKEN_FILE).exists() && parse(&joined).is_ok() => {
             let next = word(next.as_bytes());
-            output::warning(&format!(
-                "{next} is an argument of the command here; for the directory, write --local={next}"
-            ));
-            parsed
+            let message = format!(
+                "{next} could be the directory or an argument\n\n  tip: write --local={next}, or put --local last\n"
+            );
+            Err(clap::Error::raw(ErrorKind::ArgumentConflict, message))
         }
         _ => parsed,
     }

@@ -4,7 +4,6 @@
 
 pub(crate) mod contexts;
 pub(crate) mod credentials;
-pub(crate) mod endpoint;
 pub(crate) mod handshake;
 pub(crate) mod local;
 pub(crate) mod saved;

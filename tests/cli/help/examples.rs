@@ -67,6 +67,11 @@ const PLACEHOLDERS: &[(&str, &str)] = &[
         "raftctl elect default scheduler --observe",
         "raftctl elect default scheduler rival -- raftctl elect default scheduler --observe",
     ),
+    // A login refuses another token than that of RAFTCTL_TOKEN, which would override it.
+    (
+        "--name production --token-file web.token",
+        "--name production",
+    ),
     (" 1207", " $revision"),
     ("5f3a9c1e7b20d846", "$token"),
     ("'2026-11-24 17:32'", "$past"),

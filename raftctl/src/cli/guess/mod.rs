@@ -37,6 +37,15 @@ pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error
             ContextValue::StyledStrs(vec![tip.into()]),
         );
     }
+
+    // A further word of a `put` is usually a part of its value, which must not reach a log.
+    let word = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    if error.kind() == ErrorKind::UnknownArgument
+        && words.fit("put|set ...")
+        && word.is_some_and(|word| !word.starts_with('-'))
+    {
+        error.insert(ContextKind::InvalidArg, ContextValue::String("...".into()));
+    }
     error
 }
 

@@ -1,9 +1,9 @@
 //! `raftctl ns create` and `ns set`.
 
 use common::{
-    Client, Error, ErrorCode,
+    Client, ErrorCode,
     protocol::{Configure, Description, EvictionPolicy, Recipient, SettingsPreview},
-    types::{Change, DEFAULT_MAX_VALUE_BYTES, SetNamespace},
+    types::SetNamespace,
 };
 
 use super::{Invocation, SettingsArgs, history, in_full, policy};
@@ -17,24 +17,6 @@ use crate::{
 };
 
 impl SettingsArgs {
-    /// Checks the options, and returns their command.
-    fn command(
-        &self,
-        name: &str,
-        recipient: Recipient,
-        output: &Output,
-    ) -> Result<Configure, Failure> {
-        self.history.check()?;
-        let default = DEFAULT_MAX_VALUE_BYTES as u64;
-        if matches!(self.max_value, Some(Change::Set(bytes)) if bytes > default) {
-            output.remark(format!(
-                "a value above {} also needs a larger --max-value-bytes in `raftctl settings set`",
-                size(default)
-            ));
-        }
-        Ok(self.configure(name, recipient))
-    }
-
     pub(super) fn configure(&self, name: &str, recipient: Recipient) -> Configure {
         Configure {
             recipient,
@@ -66,7 +48,8 @@ pub(super) async fn create(
     } else {
         Recipient::New
     };
-    let change = args.command(name, recipient, output)?;
+    args.history.check()?;
+    let change = args.configure(name, recipient);
     if is_etcd && change.ends_history() {
         return Err(Failure::usage(
             "etcd clients need a history",
@@ -99,20 +82,16 @@ pub(super) async fn create(
     output.done_as(&in_full(&space), text)?;
     output.flush()?;
 
-    if space.history.is_none() && space.cache.is_none() {
-        let off = "keeps no history, so its changes cannot be undone";
-        output.remark(
-            if info.settings.default_ttl.is_some() && !change.names_history() {
-                let set = format!(
-                    "{} ns set {} --history 24h",
-                    invocation.program(),
-                    word(name)
-                );
-                format!("a namespace with a default TTL {off}; to keep one: {set}")
-            } else {
-                format!("this namespace {off}")
-            },
+    // Only a default TTL turns the history off without being asked.
+    if space.history.is_none() && space.cache.is_none() && !change.names_history() {
+        let set = format!(
+            "{} ns set {} --history 24h",
+            invocation.program(),
+            word(name)
         );
+        output.remark(format!(
+            "a namespace with a default TTL keeps no history, so its changes cannot be undone; to keep one: {set}"
+        ));
     }
     Ok(())
 }
@@ -124,7 +103,8 @@ pub(super) async fn set(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let output = &invocation.output;
-    let change = args.command(name, Recipient::Existing, output)?;
+    args.history.check()?;
+    let change = args.configure(name, Recipient::Existing);
     let client = invocation.connect().await?;
     if is_dry_run {
         return print_preview(&change, &client.preview_settings(&change).await?, output);
@@ -173,71 +153,42 @@ fn print_preview(
     Ok(())
 }
 
-/// Asks before a history is turned off, or before keys that were safe can be evicted. Other losses get only a warning,
-/// because a new question would stop existing scripts.
+/// Asks before a change evicts keys or erases history, or lets a cache evict keys that were safe.
 async fn confirm(
     change: &Configure,
     client: &Client,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
-    let (name, output, prompt) = (change.name(), &invocation.output, invocation.prompt);
-    let (ends_history, evicts) = (change.ends_history(), change.evicts());
-
-    // Collect the risks that need a question. They depend on what the namespace holds now.
-    let mut risks = Vec::new();
-    if (ends_history || evicts) && !prompt.assumes_yes() {
-        let before = client.describe_settings(name, Default::default()).await?;
-        if ends_history && before.history.is_some_and(|history| history.bytes > 0) {
-            risks.push(format!(
-                "this permanently erases the history of namespace {name:?}"
-            ));
-        }
-
-        let is_volatile = change.evict_policy == Some(EvictionPolicy::Volatile);
-        if let Some(cache) = before.cache {
-            if cache.kept_keys > 0 && change.evict_policy == Some(EvictionPolicy::AllKeys) {
-                let keys = counted(cache.kept_keys, "key");
-                risks.push(format!(
-                    "the cache {name:?} may then drop its {keys} without a TTL, too"
-                ));
-            }
-        } else if is_volatile && before.info.keys > 0 {
-            risks.push(format!(
-                "namespace {name:?} becomes a cache, which may drop its keys with a TTL at any time"
-            ));
-        } else if evicts && before.info.keys > 0 {
-            let keys = counted(before.info.keys, "key");
-            risks.push(format!(
-                "namespace {name:?} becomes a cache, which may drop its {keys} at any time"
-            ));
-        }
-    }
-
-    if risks.is_empty() && output.is_quiet() {
+    let (name, prompt) = (change.name(), invocation.prompt);
+    if prompt.assumes_yes() {
         return Ok(());
     }
 
-    // Ask the cluster what the change would evict or erase.
-    let lost = match client.preview_settings(change).await {
-        Ok(preview) => losses(&preview),
-        Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
-            return Err(error.into());
+    let before = client.describe_settings(name, Default::default()).await?;
+    let mut preview = client.preview_settings(change).await?;
+
+    // The preview includes what the leader is about to trim anyway. That is no loss, so a script can repeat its limits.
+    if history::limits(before.history.as_ref()) == history::limits(preview.after.history.as_ref()) {
+        preview.losses.erases_history_bytes = 0;
+    }
+
+    let at_risk = match (before.cache, change.evict_policy) {
+        (Some(cache), Some(EvictionPolicy::AllKeys)) if cache.kept_keys > 0 => {
+            Some(format!("{} without a TTL", counted(cache.kept_keys, "key")))
         }
-        // Ignore any other obstacle, because the change itself reports it.
-        Err(_) => None,
+        (Some(_), _) => None,
+        (None, _) if before.info.keys == 0 || !change.evicts() => None,
+        (None, Some(EvictionPolicy::Volatile)) => Some("keys with a TTL".to_owned()),
+        (None, _) => Some(counted(before.info.keys, "key")),
     };
+    let risk = at_risk.map(|keys| format!("lets a cache drop its {keys} at any time"));
 
-    if !risks.is_empty() {
-        let lost = lost.map(|lost| format!(" (the change {lost})"));
-        return prompt
-            .confirm(risks.join(", and ") + &lost.unwrap_or_default())
-            .await;
+    let effects = Vec::from_iter(risk.into_iter().chain(losses(&preview)));
+    if effects.is_empty() {
+        return Ok(());
     }
-
-    if let Some(lost) = lost {
-        output.caution(format!("in namespace {name:?}, this {lost}"));
-    }
-    Ok(())
+    let effect = format!("in namespace {name:?}, this {}", effects.join(", and "));
+    prompt.confirm(effect).await
 }
 
 /// Returns the name and the settings as they are typed. A switch that is off appears only if the change names it.

@@ -10,17 +10,22 @@ use super::Invocation;
 use crate::{
     commands::idempotent::Differences,
     output::{
+        Failure,
         shell::word,
         text::{exact, size},
     },
 };
 
-/// Warns of the named settings that the namespace does not have.
-pub(in crate::commands) fn warn(space: &Description, wanted: &Configure, invocation: &Invocation) {
+/// Fails unless the namespace has the named settings.
+pub(super) fn require(
+    space: &Description,
+    wanted: &Configure,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let (name, differences) = (wanted.name(), differences(space, wanted));
     let (program, options) = (invocation.program(), &differences.options);
     let advice = format!("to change them: {program} ns set {}{options}", word(name));
-    differences.warn(&format!("namespace {name:?}"), &advice, &invocation.output);
+    differences.refuse(&format!("namespace {name:?}"), &advice)
 }
 
 /// Returns the named settings that the namespace does not have.

@@ -3,7 +3,7 @@
 //! Only a question waits for the storage of the backups. Otherwise the delete comes first.
 
 use common::{
-    Client, Error,
+    Client,
     types::{DeleteNamespace, NamespaceInfo, Revision},
 };
 
@@ -20,7 +20,7 @@ use crate::{
 pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let (client, output) = (invocation.connect().await?, &invocation.output);
 
-    // Ask or warn first. `created` is the revision that created the namespace, and `cover` says whether a backup has
+    // Ask first. `created` is the revision that created the namespace, and `cover` says whether a backup has
     // the namespace.
     let (mut created, mut cover, mut only_if_empty) = (None, None, false);
     if !invocation.prompt.assumes_yes() {
@@ -33,22 +33,7 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
             cover = confirm(&info, &client, invocation).await?;
         }
     } else if !output.is_quiet() {
-        match client.describe_namespace(name).await {
-            Ok(info) => {
-                created = Some(info.create_revision);
-                if info.keys > 0 {
-                    output.caution(format!(
-                        "deleting namespace {name:?} and the {} in it cannot be undone",
-                        counted(info.keys, "key")
-                    ));
-                }
-            }
-            Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
-                return Err(error.into());
-            }
-            // Ignore any other obstacle, because the delete itself reports it.
-            Err(_) => {}
-        }
+        created = Some(client.describe_namespace(name).await?.create_revision);
     }
 
     let delete = DeleteNamespace {

@@ -73,8 +73,8 @@ pub(super) fn limits(history: Option<&HistoryInfo>) -> String {
     format!("history {}  history-bytes {bytes}", exact(history.max_age))
 }
 
-/// Returns the fields of a history. Without `is_known`, a missing one is not reported as off.
-pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
+/// Returns the fields of a history.
+pub(super) fn record(info: Option<&HistoryInfo>) -> Record {
     // An undo reaches less far than the history while the leader has yet to trim it.
     let reach = info.and_then(|info| info.reach);
     let start = info.map(|info| {
@@ -84,8 +84,8 @@ pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
     });
 
     let shown = match start {
-        Some((_, since_ms)) => Some(format!("since {}", since(since_ms))),
-        None => is_known.then(|| "off".to_owned()),
+        Some((_, since_ms)) => format!("since {}", since(since_ms)),
+        None => "off".to_owned(),
     };
     let since = start.map(|(_, since_ms)| date(since_ms));
     let oldest = start.map(|(oldest, _)| Value::Id(oldest));

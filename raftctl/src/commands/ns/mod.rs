@@ -43,7 +43,7 @@ const SET: &str = "\
 All named settings change together, and the others stay as they are. Existing keys stay, even \
 beyond a new limit, unless the namespace is a cache. A new default TTL applies to later writes. \
 --history and --history-bytes turn the history on. Lower limits erase its oldest changes, and \
---history off erases all.
+--history off erases all. A change that evicts keys or erases history needs confirmation.
 
 With --evict, the namespace becomes a cache. It then drops the keys beyond its limits, at once.
 
@@ -205,13 +205,12 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         } => {
             let result = change::create(name, settings, *etcd, invocation).await;
 
-            // With `--if-not-exists`, warn if the existing namespace has other settings.
+            // With `--if-not-exists`, fail if the existing namespace has other settings.
             let compare = async || {
                 let client = invocation.connect().await?;
                 let space = client.describe_settings(name, Default::default()).await?;
                 let wanted = settings.configure(name, Recipient::Existing);
-                compare::warn(&space, &wanted, invocation);
-                Ok(())
+                compare::require(&space, &wanted, invocation)
             };
             existing.apply(result, output, compare).await
         }
@@ -242,24 +241,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
     let (client, consistency) = (invocation.connect().await?, read.consistency()?);
     let namespaces = client.read(ListNamespaces, consistency).await?;
-    let histories = match client.describe_histories(None, consistency).await {
-        Ok(all) => Some(all),
-        // The namespaces are known by now.
-        Err(error) => {
-            invocation
-                .output
-                .note(format!("histories are not shown: {error}"));
-            None
-        }
-    };
+    let histories = client.describe_histories(None, consistency).await?;
     let by_name = histories
         .iter()
-        .flatten()
         .map(|history| (&history.namespace, history));
     let by_name: HashMap<_, _> = by_name.collect();
     let caches = client.describe_caches(consistency).await?;
     invocation.output.table(namespaces.iter().map(|info| {
-        let history = history::record(by_name.get(&info.name).copied(), histories.is_some());
+        let history = history::record(by_name.get(&info.name).copied());
         namespace(info, history, caches.get(&info.name).copied())
     }))
 }
@@ -277,7 +266,7 @@ fn policy(cache: Option<CacheInfo>) -> Option<&'static str> {
 
 /// Returns the record of a namespace with all its settings.
 fn in_full(space: &Description) -> Record {
-    let history = history::record(space.history.as_ref(), true)
+    let history = history::record(space.history.as_ref())
         .extend(history::collections(space.history.as_ref()));
     namespace(&space.info, history, space.cache)
         .table("evict_policy", policy(space.cache))

@@ -34,6 +34,8 @@ impl Undo<'_> {
         let (undone, is_listed) = (effects.undone, matches!(self.changes, Changes::Listed));
         let states = match self.changes {
             _ if is_json || changed(effects) == 0 => None,
+            // Values must not reach the log of a script that lacks `--yes`.
+            _ if !is_dry_run && !invocation.prompt.is_interactive() => None,
             Changes::After(_) => Some((undone, effects.revision)),
             Changes::Listed => Some((scope.target.revisions[0].start() - 1, effects.revision)),
             Changes::Latest(_) | Changes::Revision(_) => {

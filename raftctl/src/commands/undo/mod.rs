@@ -29,7 +29,7 @@ use crate::{
         folder::{self, Takes},
     },
     operations::undo::{Changes, Plan, changed},
-    output::{Failure, command, hint},
+    output::{Exit, Failure, command, hint, text::quote},
     waiting::large,
 };
 
@@ -66,7 +66,11 @@ undo deletes the keys. That needs a grant on the whole namespace. It also needs 
 --yes, the exit code is 4.
 
 An expired key does not come back. A restored value expires when it would have without the change, \
-and is skipped if that time has passed or its lease has ended. A purged value is skipped, too.
+and is skipped if that time has passed or its lease has ended.
+
+The history cannot restore a purged value, or a key that cannot move back. The preview names such keys. \
+With --yes, nothing is written and the exit code is 4, unless you add --skip-unfit, --keep-newer or \
+--merge. With --yes and --to, the other keys are restored first, and the exit code is 1.
 
 An undo neither frees a lock nor gives one back. It skips each key that has or had a lease, such as \
 those of `raftctl lock`, `elect` and `register`. It also skips each small key with a TTL that a client \
@@ -95,6 +99,9 @@ pub(crate) struct Args {
     /// Like --keep-newer, but add the old elements to a collection that was created again
     #[arg(long)]
     merge: bool,
+    /// With --yes: go on without the keys that the history cannot restore
+    #[arg(long)]
+    skip_unfit: bool,
     /// Fail if a key has changed after this revision, such as that of a dry run
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     unless_changed_since: Option<Revision>,
@@ -269,6 +276,18 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         }
     }
 
+    // Nobody has seen which keys a confirmed undo skips, so it must restore all that should come back.
+    let needs_all = is_confirmed && !args.skip_unfit && undo.newer.is_none();
+    if let Some(preview) = previewed.as_ref().filter(|_| needs_all)
+        && let Some(key) = notes::first_lost(&preview.effects, &preview.notes)
+    {
+        let message = format!("key {} cannot be restored", quote(key));
+        let failure = Failure::new(Exit::PRECONDITION, "not_restorable", message).unchanged();
+        return Err(
+            failure.with_hint("--dry-run says why, and --skip-unfit restores the other keys")
+        );
+    }
+
     let request = match &previewed {
         // An undo that discards nothing need not fail because of a write after its preview.
         Some(preview) if undo.is_rollback() || undo.changes.moment().is_none() => {
@@ -315,6 +334,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         written.print_offer(&client, invocation).await;
     } else {
         undo.scope.note_folder(&client, output).await;
+    }
+
+    if needs_all && let Some(key) = notes::first_lost(&reply, &notes) {
+        let message = format!("the undo is done, but without key {}", quote(key));
+        let failure = Failure::new(Exit::ERROR, "incomplete", message);
+        return Err(failure.with_hint("--skip-unfit accepts such keys"));
     }
     Ok(())
 }

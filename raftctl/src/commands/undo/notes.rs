@@ -100,6 +100,19 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
     }
 }
 
+/// Returns a key that an undo skips although it should come back. An expired key or a lock should not.
+pub(super) fn first_lost<'a>(reply: &'a UndoReply, notes: &'a [UndoNote]) -> Option<&'a [u8]> {
+    let listed = reply.keys.iter().map(|(key, effect)| (key, effect));
+    let noted = notes.iter().filter_map(|note| match note {
+        UndoNote::Skipped { key, effect } => Some((key, effect)),
+        _ => None,
+    });
+    let (key, _) = listed
+        .chain(noted)
+        .find(|(_, effect)| matches!(effect, UndoEffect::SkipNotKept | UndoEffect::SkipMoved))?;
+    Some(&key[..])
+}
+
 /// Returns whether an undo has changed a key, as far as its reply tells.
 pub(super) fn is_restored(key: &[u8], reply: &UndoReply) -> bool {
     reply

@@ -1,7 +1,10 @@
 //! Changes the members and the leader. Each dialog shows the effect on the quorum.
 
-use common::types::{
-    AddMemberRequest, NodeId, RemoveMemberRequest, SetMemberRequest, TransferLeaderRequest,
+use common::{
+    transport::parse_address,
+    types::{
+        AddMemberRequest, NodeId, RemoveMemberRequest, SetMemberRequest, TransferLeaderRequest,
+    },
 };
 
 use super::{Preview, field, name_field, open};
@@ -10,7 +13,6 @@ use crate::{
         effect::{Change, Effect},
         peer_address,
     },
-    connection::endpoint::parse_endpoint,
     tui::{
         Dashboard, Screen,
         monitor::{Health, MemberReport, Survey, label},
@@ -40,7 +42,7 @@ pub(crate) fn add_member(it: &mut Dashboard) {
 
     let dialog = Dialog::new("Add a member".to_owned(), "Add", fields);
     open(it, dialog, (), effect, |it, dialog, ()| {
-        let address = parse_endpoint(dialog.text(0))?;
+        let address = parse_address(dialog.text(0))?;
         let learner = learner(dialog.text(1))?;
         Ok(Some(it.shared.requests.change(|client| async move {
             let request = AddMemberRequest {
