@@ -5,7 +5,6 @@
 use std::{
     borrow::Cow,
     io::{BufRead, Read},
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -16,7 +15,7 @@ use common::{
         export::{Line, Settings, VERSION, VERSION_WITH_SETTINGS},
     },
     types::{
-        BLOOM_BLOCK_BYTES, BloomBlock, CollectionKind, Element, Entry, Lifetime, MAX_TTL, Revision,
+        BLOOM_BLOCK_BYTES, BloomBlock, CollectionKind, Element, Entry, Lifetime, Revision,
         StreamId, ValueType,
     },
 };
@@ -26,7 +25,7 @@ use super::{
     collection::Parts,
     read::{
         self, Sink,
-        record::{Dialect, Object, cause, check_type},
+        record::{Dialect, Object, cause, check_type, lifetime},
     },
 };
 use crate::output::{Failure, command, error::reason, hint, text::from_base64};
@@ -412,15 +411,10 @@ impl<R: BufRead> Reader<R> {
             value = bytes("value", line.value, line.value_b64)?;
         }
 
-        let lifetime = match line.ttl_ms.map(Duration::from_millis) {
-            Some(ttl) if ttl.is_zero() || ttl > MAX_TTL => {
-                let most = MAX_TTL.as_millis();
-                return Err(self.invalid(format!("`ttl_ms` is not between 1 and {most}")));
-            }
-            Some(ttl) => Lifetime::Ttl(ttl),
+        let lifetime = match line.ttl_ms.map(|millis| millis.to_string()) {
             // In an export, keys without a TTL do not expire.
             None if self.is_export => Lifetime::Forever,
-            None => Lifetime::Default,
+            millis => lifetime(millis.as_deref(), None).map_err(|message| self.invalid(message))?,
         };
 
         let value_type = line.value_type;
@@ -440,6 +434,8 @@ impl<R: BufRead> Reader<R> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::{
         formats::read::{Format, tests::Outcome},

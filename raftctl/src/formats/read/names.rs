@@ -47,9 +47,6 @@ impl<'a> Container<'a> {
         sink: &mut Sink,
     ) -> Result<String, Failure> {
         let key = join(self.key, name, line)?;
-        if sink.target.records_names {
-            check_overlap(&key, key.len() - name.len(), line, sink);
-        }
         let Some(kind) = kind else {
             sink.enter_list(&key.as_bytes()[..key.len() - name.len()]);
             return Ok(key);
@@ -106,29 +103,11 @@ impl<'a> Container<'a> {
                 let key = join(self.key, &name, line)?;
 
                 // Several documents may have the same names, so pass on their key only once.
-                if sink.paths.replace(&key, 0).is_none() {
+                if sink.names_keys.replace(&key, 0).is_none() {
                     sink.item(Item::leaf(self.line, key, value, false))?;
                 }
             }
         }
         Ok(())
-    }
-}
-
-/// Warns if two containers lead to one path, as in `{"a/b": .., "a": {"b": ..}}`. The name begins at `start`.
-fn check_overlap(key: &str, start: usize, line: u64, sink: &mut Sink) {
-    let ends = key[start..].match_indices('/').map(|(at, _)| start + at);
-    for path in ends.chain([key.len()]).map(|end| &key[..end]) {
-        if sink
-            .paths
-            .replace(path, start as u64)
-            .is_some_and(|it| it != start as u64)
-        {
-            let text = format!(
-                "line {line}: two names lead to {}, so `export --nested` may merge their tables",
-                excerpt(path)
-            );
-            sink.warn_of("overlap", text);
-        }
     }
 }

@@ -69,8 +69,8 @@ pub(crate) struct Sink<'a> {
     /// Some readers parse a text twice, but each remark counts once.
     remarks: Seen,
     warnings: Tally,
-    /// The place of the last name in each nested path.
-    pub(super) paths: Seen,
+    /// The [keys for names](crate::formats::shape) that were passed on.
+    pub(super) names_keys: Seen,
     pub(super) encodings: Encodings,
     /// Whether a batch was passed on.
     has_sent: bool,
@@ -95,7 +95,7 @@ impl<'a> Sink<'a> {
             target: Target::default(),
             remarks: Seen::default(),
             warnings: Tally::default(),
-            paths: Seen::default(),
+            names_keys: Seen::default(),
             encodings: Encodings::default(),
             has_sent: false,
             send,
@@ -177,7 +177,7 @@ impl<'a> Sink<'a> {
     pub(super) fn leave_behind(&mut self, kind: &str, loss: String) -> Result<(), Failure> {
         if !self.target.skips_unfit {
             let failure = Failure::new(Exit::ERROR, "invalid_input", loss);
-            return Err(failure.with_hint("to import only the rest, add --skip-unfit"));
+            return Err(failure.with_hint("add --skip-unfit to go on without that"));
         }
         self.warn_of(kind, loss);
         Ok(())

@@ -1,5 +1,7 @@
 //! A nested document comes back as it went in.
 
+use std::collections::HashMap;
+
 use proptest::{
     collection::{btree_map, vec},
     prelude::*,
@@ -13,14 +15,12 @@ use crate::formats::{
     write::{json, yaml},
 };
 
-/// Imports a text and exports it. Returns the first warning of the import instead, if there is one.
-fn convert(text: &str, from: Format, to: Format) -> Result<String, String> {
-    let (mut items, mut warning) = (Vec::new(), None);
+/// Imports a text and exports it.
+fn convert(text: &str, from: Format, to: Format) -> String {
+    let mut items = Vec::new();
     let mut send = |event| {
-        match event {
-            Event::Batch(batch) => items.extend(batch),
-            Event::Warning(text) => drop(warning.get_or_insert(text)),
-            _ => {}
+        if let Event::Batch(batch) = event {
+            items.extend(batch);
         }
         true
     };
@@ -42,7 +42,33 @@ fn convert(text: &str, from: Format, to: Format) -> Result<String, String> {
     } else {
         yaml::nested
     };
-    warning.map_or_else(|| Ok(write(&pairs, &types).content), Err)
+    write(&pairs, &types).content
+}
+
+/// Returns whether two containers lead to one path, as in `{"a/b": .., "a": {"b": ..}}`. No keys tell them apart.
+/// `owners` has the container of each path so far.
+fn overlaps(value: &Value, folder: &str, owners: &mut HashMap<String, String>) -> bool {
+    let children: Vec<_> = match value {
+        Value::Object(members) => members
+            .iter()
+            .map(|(name, child)| (name.clone(), child))
+            .collect(),
+        Value::Array(elements) => (0..)
+            .map(|index: u32| index.to_string())
+            .zip(elements)
+            .collect(),
+        _ => Vec::new(),
+    };
+    children.into_iter().any(|(name, child)| {
+        let mut path = folder.to_owned();
+        let is_taken = name.split('/').any(|part| {
+            path = format!("{path}{part}/");
+            owners
+                .insert(path.clone(), folder.to_owned())
+                .is_some_and(|owner| owner != folder)
+        });
+        is_taken || overlaps(child, &path, owners)
+    })
 }
 
 fn value() -> impl Strategy<Value = Value> {
@@ -75,15 +101,13 @@ proptest! {
     #[test]
     fn a_random_document_survives_both_formats(name in text(), value in value()) {
         let document = json!({ name: value, "version": 1 });
-        match convert(&document.to_string(), Format::Json, Format::Yaml) {
-            Err(warning) => prop_assert!(warning.contains("two names lead to"), "{}", warning),
-            Ok(yaml) => {
-                let is_valid = saphyr_parser::Parser::new_from_str(&yaml).all(|it| it.is_ok());
-                prop_assert!(is_valid, "{}", yaml);
-                let json = convert(&yaml, Format::Yaml, Format::Json).unwrap();
-                prop_assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), document);
-            }
-        }
+        prop_assume!(!overlaps(&document, "", &mut HashMap::new()));
+
+        let yaml = convert(&document.to_string(), Format::Json, Format::Yaml);
+        let is_valid = saphyr_parser::Parser::new_from_str(&yaml).all(|event| event.is_ok());
+        prop_assert!(is_valid, "{}", yaml);
+        let json = convert(&yaml, Format::Yaml, Format::Json);
+        prop_assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), document);
     }
 }
 
@@ -103,14 +127,8 @@ run: |
 
   make test
 "#;
-    assert_eq!(convert(text, Format::Yaml, Format::Yaml).unwrap(), text);
-    let json = convert(text, Format::Yaml, Format::Json).unwrap();
+    assert_eq!(convert(text, Format::Yaml, Format::Yaml), text);
+    let json = convert(text, Format::Yaml, Format::Json);
     let list = json!([null, null, [31, "0644"], {"at": "2001-02-03", "on": true}]);
     assert_eq!(serde_json::from_str::<Value>(&json).unwrap()["list"], list);
-}
-
-#[test]
-fn names_that_lead_to_one_table_get_a_warning() {
-    let warning = convert("a: {b/c: 1}\na/b: {d: 2}", Format::Yaml, Format::Yaml).unwrap_err();
-    assert!(warning.starts_with("line 2: two names lead to \"a/b\""));
 }
