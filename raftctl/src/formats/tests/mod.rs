@@ -77,7 +77,7 @@ proptest! {
             (Dialect::Shell, Format::Env),
             (Dialect::Docker, Format::Docker),
             (Dialect::Systemd, Format::Systemd),
-            (Dialect::Dotenv, Format::Env),
+            (Dialect::Dotenv, Format::Dotenv),
         ];
         for (dialect, format) in dialects {
             let written = write::env::write(&pairs, naming, dialect).unwrap();
