@@ -119,8 +119,8 @@ async fn a_move_loses_no_write_to_either_side() {
     let (code, stderr) = moving.finish();
 
     assert_eq!(code, Some(4), "{stderr}");
-    assert!(stderr.contains(&format!("key \"{taken}\" is not moved")));
-    assert!(stderr.contains("such as \"late\""), "{stderr}");
+    assert!(stderr.contains(&format!("key \"{taken}\" cannot be moved")));
+    assert!(stderr.contains("key \"late\" cannot be moved"), "{stderr}");
     for (key, expected) in [
         (&changed, Some("1")),
         (&deleted, None),
@@ -157,7 +157,7 @@ async fn an_interrupted_move_can_be_undone() {
 }
 
 #[tokio::test]
-async fn copies_and_moves_outlast_their_leader_without_a_history() {
+async fn without_a_history_a_move_outlasts_its_leader_and_a_copy_fails() {
     let mut cluster = Cluster::start(&[]).await;
     let (client, raftctl) = (cluster.client().await, Raftctl::new(&cluster.endpoints()));
     cluster.turn_off_history("default").await;
@@ -176,20 +176,26 @@ async fn copies_and_moves_outlast_their_leader_without_a_history() {
         raftctl.run(&export).stdout
     };
     let expected = all("default", "k/");
-    for (line, prefix, left) in [
-        ("cp default --prefix k/ new a/", "a/", 10_000),
-        ("mv default --prefix k/ new b/", "b/", 0),
-    ] {
+    let mut lose_leader = async |line: &str| {
         let running = Halfway::start(&cluster, line, &client).await;
         let leader = cluster.leader().await;
         cluster.member(leader).kill();
-        let (code, stderr) = running.finish();
-        assert_eq!(code, Some(0), "{stderr}");
-        assert_eq!(stderr.contains("copied from a newer one"), left > 0);
-        assert!(all("new", prefix) == expected, "{line}: the keys differ");
-        assert_eq!(count(&client, "default").await, left);
+        let ended = running.finish();
         cluster.member(leader).start();
-    }
+        ended
+    };
+
+    let (code, stderr) = lose_leader("cp default --prefix k/ new a/").await;
+    assert_eq!(code, Some(1), "{stderr}");
+    assert!(
+        stderr.contains("the history lacks the revision"),
+        "{stderr}"
+    );
+
+    let (code, stderr) = lose_leader("mv default --prefix k/ new b/").await;
+    assert_eq!(code, Some(0), "{stderr}");
+    assert!(all("new", "b/") == expected, "the keys differ");
+    assert_eq!(count(&client, "default").await, 0);
 }
 
 #[tokio::test]

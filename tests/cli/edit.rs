@@ -1,4 +1,4 @@
-//! `raftctl edit --prefix` on a terminal. The script `import` has the cases without one.
+//! `raftctl edit` on a terminal. The scripts `data` and `import` have the cases without one.
 
 use std::fs;
 
@@ -42,6 +42,24 @@ async fn the_editor_opens_again_after_a_mistake_and_after_a_conflict() {
     let export = ["export", "default", "--prefix=app/", "--format=docker"];
     raftctl.run(&export).prints("HOST=theirs\nSIZE=large\n");
     assert_eq!(fs::read_dir(folder).expect("folder").count(), 2);
+}
+
+#[tokio::test]
+async fn the_editor_opens_again_if_json_no_longer_parses() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "ports", "[80]").await;
+
+    // The first run leaves a comma, and the second one completes the list.
+    let mut terminal = Terminal::bash(cluster.address(0));
+    terminal
+        .press("EDITOR='sed -i -e s/,]/,443]/ -e s/80]/80,]/' raftctl edit default ports; exit\r");
+    terminal.expect("the text is not valid JSON");
+    terminal.expect("Edit the file again?");
+    terminal.press("y");
+    let (shown, code) = terminal.finish();
+
+    assert_eq!(code, 0, "{shown}");
+    raftctl.run(&["get", "default", "ports"]).prints("[80,443]");
 }
 
 #[tokio::test]

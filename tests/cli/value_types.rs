@@ -132,7 +132,8 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
     };
     edit("true").prints("");
     assert_eq!(get(&cluster, "default", "k"), true);
-    let warning = "warning: the text is not valid JSON, so the key loses the type json\n";
-    edit("yes").is(0, "", warning);
-    assert_eq!(get(&cluster, "default", "k"), "yes");
+    let refused = edit("yes");
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.stderr.contains("your text is kept"), "{refused:?}");
+    assert_eq!(get(&cluster, "default", "k"), true);
 }

@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use common::{
     BloomFilter,
-    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES, Revision, ValueType},
+    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES, ValueType},
 };
 
 pub(crate) use collection::{CollectionPart, Parts};
@@ -67,7 +67,6 @@ pub(crate) struct Item {
 /// The state of a key when it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
-    pub(crate) create_revision: Revision,
     /// The size of its value, elements or blocks.
     pub(crate) size: u64,
     /// Whether it is a collection or a Bloom filter.

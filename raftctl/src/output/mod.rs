@@ -324,20 +324,6 @@ impl Output {
         }));
     }
 
-    /// Prints a unified diff on stderr.
-    pub(crate) fn difference(&self, diff: &str) {
-        for line in diff.lines() {
-            let tone = match line.as_bytes().first() {
-                Some(b'+') => Tone::Good,
-                Some(b'-') => Tone::Bad,
-                Some(b'@') => Tone::Accent,
-                _ => Tone::Normal,
-            };
-            let line = tone.paint(&escape_for_terminal(line), self.stderr_color);
-            to_stderr(&format!("{line}\n"));
-        }
-    }
-
     /// Prints a failure on stderr.
     pub(crate) fn failure(&self, failure: &Failure) {
         let is_silent = matches!(failure, Failure::Silent(_)) || failure.exit() == Exit::OK;

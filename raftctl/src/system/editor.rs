@@ -24,6 +24,8 @@ const DEFAULT: &str = "vi";
 pub(crate) struct Draft {
     path: PathBuf,
     pub(crate) text: Bytes,
+    /// Whether the original has no newline at its end. Editors add one, which is then no part of the text.
+    lacks_newline: bool,
 }
 
 impl Draft {
@@ -42,16 +44,14 @@ impl Draft {
             .map_err(failed)?;
         file.write_all(original).map_err(failed)?;
         let (_, path) = file.keep().map_err(|error| failed(error.error))?;
-        let ended = run(&editor, &path).await;
-        let mut text = read(&path)?;
-        // Editors add a newline to the last line.
-        if !original.ends_with(b"\n") && text.ends_with(b"\n") {
-            text.pop();
-        }
-        let draft = Self {
+        let mut draft = Self {
             path,
-            text: text.into(),
+            text: Bytes::new(),
+            lacks_newline: !original.ends_with(b"\n"),
         };
+
+        let ended = run(&editor, &draft.path).await;
+        draft.read()?;
         if draft.text == original {
             draft.discard();
             return ended.map(|()| None);
@@ -66,7 +66,16 @@ impl Draft {
     /// If the editor cannot be started or fails.
     pub(crate) async fn reopen(&mut self) -> Result<(), Failure> {
         run(&editor()?, &self.path).await?;
-        self.text = read(&self.path)?.into();
+        self.read()
+    }
+
+    fn read(&mut self) -> Result<(), Failure> {
+        let failed = |error| Failure::io(format!("cannot read {}", self.path.display()), &error);
+        let mut text = fs::read(&self.path).map_err(failed)?;
+        if self.lacks_newline && text.ends_with(b"\n") {
+            text.pop();
+        }
+        self.text = text.into();
         Ok(())
     }
 
@@ -86,9 +95,8 @@ impl Draft {
         Ok(())
     }
 
-    /// Keeps the file, prints the warning, and returns the path.
-    pub(crate) fn keep(self) -> PathBuf {
-        self.path.clone()
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Removes the file: the text is stored.
@@ -104,10 +112,6 @@ impl Drop for Draft {
             output::warning(&format!("your text is kept in {}", self.path.display()));
         }
     }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    fs::read(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error))
 }
 
 /// Returns the warning for an edited text that the type of its key does not admit.

@@ -107,7 +107,7 @@ impl Route {
     }
 
     /// Returns the route that the user means if the new name was meant as a namespace.
-    pub(super) fn to_namespace_of_that_name(&self) -> Option<Self> {
+    fn to_namespace_of_that_name(&self) -> Option<Self> {
         let name = str::from_utf8(&self.to.name).ok()?;
         let is_possible = self.is_within_namespace()
             && name.starts_with(|it: char| it.is_ascii_alphanumeric())
@@ -146,9 +146,14 @@ impl Route {
         replace_start(new_key, &self.to.name, &self.from.name)
     }
 
+    /// Whether the destination is a part of the source.
+    pub(super) fn contains_destination(&self) -> bool {
+        self.is_inside(&self.to, &self.from)
+    }
+
     /// Whether the destination is a part of the source, and has this key. So no key is copied twice.
     pub(super) fn is_at_destination(&self, key: &[u8]) -> bool {
-        self.is_inside(&self.to, &self.from) && key.starts_with(&self.to.name)
+        self.contains_destination() && key.starts_with(&self.to.name)
     }
 
     /// Whether the source is a part of the destination, and would get this new key.
@@ -158,7 +163,7 @@ impl Route {
 
     /// Whether one prefix is a part of the other.
     pub(super) fn is_nested(&self) -> bool {
-        self.is_inside(&self.from, &self.to) || self.is_inside(&self.to, &self.from)
+        self.is_inside(&self.from, &self.to) || self.contains_destination()
     }
 
     fn is_inside(&self, inner: &Side, outer: &Side) -> bool {

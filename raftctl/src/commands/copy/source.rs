@@ -2,11 +2,13 @@
 //!
 //! The next page is read while the batches are written, and only a few wait in between.
 
-use std::time::Instant;
-use std::{cell::RefCell, collections::HashSet, future::pending};
+use std::{cell::RefCell, future::pending, time::Instant};
 
 use bytes::Bytes;
-use common::types::{BloomBlock, Element, Entry, StreamId, ValueType, WatchTarget};
+use common::{
+    ErrorCode,
+    types::{BloomBlock, Element, Entry, StreamId, ValueType},
+};
 use tokio::sync::mpsc::{self, Sender};
 
 use super::Job;
@@ -16,7 +18,7 @@ use crate::{
         export::{Export, Reading, Receiver, Resumable},
         transfer::lifetime_of,
     },
-    output::{Exit, Failure, Tally, text::counted},
+    output::{Exit, Failure, Tally},
 };
 
 /// The most keys in a batch of a copy. Their size usually ends it earlier.
@@ -29,76 +31,60 @@ const MOVED_KEYS: usize = 1000;
 pub(super) enum Event {
     /// Keys that fit into a transaction, or one part of a collection or Bloom filter.
     Batch(Vec<Item>),
-    /// The parts of a collection end early. It comes again if it still exists.
+    /// The parts of a collection end early, because it has expired.
     Abandoned,
 }
 
 /// The keys that are left out, and why.
 #[derive(Default)]
 pub(super) struct Left {
-    /// Whether `--verbose` lists them.
-    is_listed: bool,
-    all: RefCell<(u64, Tally)>,
+    count: u64,
+    reasons: Tally,
 }
 
 impl Left {
-    pub(super) fn listed() -> Self {
-        Self {
-            is_listed: true,
-            ..Self::default()
-        }
-    }
-
-    pub(super) fn add(&self, key: &[u8], reason: &str, job: &Job) {
-        let text = format!("key {} is not {}: {reason}", excerpt(key), job.verb.past());
-        if self.is_listed {
-            job.bar.suspend(|| job.output().verbose(&text));
-        }
-        let (count, tally) = &mut *self.all.borrow_mut();
-        *count += 1;
-        tally.add(reason, &text);
+    pub(super) fn add(&mut self, key: &[u8], reason: &str, job: &Job) {
+        let (key, done) = (excerpt(key), job.verb.past());
+        let text = format!("key {key} cannot be {done}: {reason}");
+        job.bar.suspend(|| job.output().verbose(&text));
+        self.count += 1;
+        self.reasons.add(reason, &text);
     }
 
     pub(super) fn count(&self) -> u64 {
-        self.all.borrow().0
+        self.count
     }
 
-    /// Prints a warning for each reason.
-    pub(super) fn warn(&self, job: &Job) {
-        let tally = std::mem::take(&mut self.all.borrow_mut().1);
-        tally.lines().for_each(|line| job.output().shortfall(&line));
-    }
-}
-
-/// What a reading has noticed besides its keys.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Seen {
-    /// The keys of the source that are within the destination.
-    pub(super) at_destination: u64,
-    leased: u64,
-    /// Whether the keys are of several revisions.
-    pub(super) is_mixed: bool,
-}
-
-impl Seen {
-    pub(super) fn warn_of_leases(&self, job: &Job) {
-        if self.leased > 0 {
-            let keys = counted(self.leased, "key");
-            job.output().caution(format!(
-                "a copy has no lease, so it expires even if its original is renewed; this applies to {keys}"
-            ));
+    /// Fails if a key is left out. The error names the first key for each reason.
+    pub(super) fn require_none(self) -> Result<(), Failure> {
+        if self.count == 0 {
+            return Ok(());
         }
+        let message = Vec::from_iter(self.reasons.lines()).join("; ");
+        Err(Failure::new(Exit::PRECONDITION, "incomplete", message))
+    }
+
+    /// Names the keys in warnings if the user lets the job go on without them, and else in an error.
+    pub(super) fn excuse(self, job: &Job) -> Result<(), Failure> {
+        if !job.args.skip_unfit {
+            let hint = "--skip-unfit goes on without such keys";
+            return self.require_none().map_err(|error| error.with_hint(hint));
+        }
+        for line in self.reasons.lines() {
+            job.bar.suspend(|| job.output().caution(line));
+        }
+        Ok(())
     }
 }
 
-/// Passes each part of the targets to `take`. An error of the reader comes after the parts before it.
+/// Passes each part of the source to `take`, and returns the keys that are unfit for the job.
+///
+/// All contents are of one revision. An error of the reader comes after the parts before it.
 pub(super) async fn read(
     job: &Job<'_>,
-    targets: &[WatchTarget],
     keys_only: bool,
-    left: &Left,
     mut take: impl AsyncFnMut(Event) -> Result<(), Failure>,
-) -> Result<Seen, Failure> {
+) -> Result<Left, Failure> {
     let (sender, mut events) = mpsc::channel(2);
     let limit = if job.is_move() {
         MOVED_KEYS
@@ -108,11 +94,10 @@ pub(super) async fn read(
 
     // The reader leaves its result in `ended`, and never completes. So its error cannot cancel `taking` while parts are
     // still in the channel.
-    let ended = RefCell::new(Ok(Seen::default()));
+    let ended = RefCell::new(Ok(Left::default()));
     let reading = async {
         let mut source = Source {
             job,
-            left,
             keys_only,
             batches: Batches::new(limit),
             ready: Vec::new(),
@@ -122,10 +107,11 @@ pub(super) async fn read(
             last: None,
             parts: None,
             filter: None,
-            seen: Seen::default(),
+            unfit: Left::default(),
+            has_lost_revision: false,
         };
-        let read = source.run(targets).await;
-        *ended.borrow_mut() = read.map(|()| source.seen);
+        let read = source.run().await;
+        *ended.borrow_mut() = read.map(|()| std::mem::take(&mut source.unfit));
 
         // Dropping the source closes the channel, so `taking` ends after the last part.
         drop(source);
@@ -149,7 +135,6 @@ pub(super) async fn read(
 
 struct Source<'a> {
     job: &'a Job<'a>,
-    left: &'a Left,
     keys_only: bool,
     batches: Batches,
     /// The events of the current page.
@@ -164,16 +149,18 @@ struct Source<'a> {
     parts: Option<Parts>,
     /// The Bloom filter that is being read.
     filter: Option<Item>,
-    seen: Seen,
+    unfit: Left,
+    /// Whether further contents would be newer than the earlier ones.
+    has_lost_revision: bool,
 }
 
 impl Source<'_> {
-    async fn run(&mut self, targets: &[WatchTarget]) -> Result<(), Failure> {
+    async fn run(&mut self) -> Result<(), Failure> {
         let job = self.job;
         let export = Export {
             client: job.client,
             namespace: &job.route.from.namespace,
-            targets,
+            targets: &[job.route.source()],
             moment: None,
             settings: None,
             output: job.output(),
@@ -182,8 +169,7 @@ impl Source<'_> {
         let reading = Reading {
             start: None,
             keys_only: self.keys_only,
-            // A move takes only current values.
-            uses_history: !job.is_move() && !self.keys_only,
+            uses_history: !self.keys_only,
         };
         export.read_all(reading, self).await?;
         self.end_batch();
@@ -192,7 +178,6 @@ impl Source<'_> {
 
     fn item(&self, entry: &Entry) -> Item {
         let origin = Origin {
-            create_revision: entry.create_revision,
             size: entry.size,
             has_parts: has_parts(entry),
         };
@@ -215,21 +200,17 @@ impl Source<'_> {
         }
     }
 
-    fn abandon(&mut self) {
-        if self.parts.take().is_some() {
-            self.end_batch();
-            self.ready.push(Event::Abandoned);
-        }
-    }
-
     /// Returns why a key must be left out, if it must.
     fn obstacle(&self, entry: &Entry) -> Option<&'static str> {
-        let is_owned = |all: &HashSet<_>| all.contains(&self.job.route.new_key(&entry.key));
         if self.job.is_move() && entry.lease.is_some() {
             Some("it has a lease, so a running program owns it")
-        } else if self.job.leased.get().is_some_and(is_owned) {
+        } else if self
+            .job
+            .leased
+            .contains(&self.job.route.new_key(&entry.key))
+        {
             Some("its new name has a lease, so a running program owns it")
-        } else if self.job.etcd.is_some() && (entry.ttl.is_some() || has_parts(entry)) {
+        } else if self.job.is_etcd && (entry.ttl.is_some() || has_parts(entry)) {
             Some("an etcd namespace has no TTLs, collections or Bloom filters")
         } else {
             None
@@ -243,28 +224,32 @@ impl Resumable for Source<'_> {
     }
 
     fn resume(&mut self) {
-        self.seen.is_mixed |= self.last.is_some();
-        self.abandon();
+        // Names may come from a newer state, because a move takes whatever a key has when it is renamed.
+        self.has_lost_revision = !self.keys_only && self.read_at.is_some();
     }
 }
 
 impl Receiver for Source<'_> {
     async fn begin_page(&mut self, _: &[Entry], read_at: Instant) -> Result<(), Failure> {
+        if self.has_lost_revision {
+            let message = "the leader has changed, and the history lacks the revision at which the source was read";
+            let hint = "start again; a history in the source prevents this";
+            let code = ErrorCode::ViewNotFound.as_str();
+            return Err(Failure::new(Exit::ERROR, code, message).with_hint(hint));
+        }
         self.read_at = Some(read_at);
         Ok(())
     }
 
     fn wants(&mut self, entry: &Entry) -> bool {
-        if self.last.as_ref().is_some_and(|last| entry.key <= last) {
+        let is_done = self.last.as_ref().is_some_and(|last| entry.key <= last);
+        if is_done || self.job.route.is_at_destination(&entry.key) {
             return false;
         }
-        if self.job.route.is_at_destination(&entry.key) {
-            self.seen.at_destination += 1;
-        } else if let Some(reason) = self.obstacle(entry) {
-            self.left.add(&entry.key, reason, self.job);
-        } else {
+        let Some(reason) = self.obstacle(entry) else {
             return true;
-        }
+        };
+        self.unfit.add(&entry.key, reason, self.job);
         self.last = Some(entry.key.clone());
         false
     }
@@ -279,12 +264,7 @@ impl Receiver for Source<'_> {
                     filter: (**filter).clone(),
                     blocks: Vec::new(),
                 });
-                // A filter only gains bits, so its newer blocks complete the ones that were written.
-                let begun = self.filter.replace(item.clone());
-                if begun.is_some_and(|begun| begun.key == item.key) {
-                    self.end_batch();
-                    return Ok(());
-                }
+                self.filter = Some(item.clone());
             }
         }
         self.push(item);
@@ -319,14 +299,17 @@ impl Receiver for Source<'_> {
     fn end_key(&mut self, entry: &Entry, is_whole: bool) {
         self.last = Some(entry.key.clone());
         self.filter = None;
+        self.keys += u64::from(is_whole);
+
+        let Some(parts) = self.parts.take() else {
+            return;
+        };
         if !is_whole {
-            return self.abandon();
-        }
-        if let Some(last) = self.parts.take().and_then(Parts::into_last) {
+            self.end_batch();
+            self.ready.push(Event::Abandoned);
+        } else if let Some(last) = parts.into_last() {
             self.push(last);
         }
-        self.keys += 1;
-        self.seen.leased += u64::from(entry.lease.is_some());
     }
 
     async fn flush(&mut self) -> Result<(), Failure> {

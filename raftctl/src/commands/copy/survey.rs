@@ -1,18 +1,18 @@
 //! Refuses what cannot work, before the first write. That takes a look at each key, unless none can be refused.
 //! A dry run lists the keys.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
-    types::{GetRevision, Revision},
+    types::{Entry, GetRevision, Revision},
 };
 
 use super::{
     Job,
     route::{Route, Side, forms},
-    source::{self, Event, Left},
+    source::{self, Event},
 };
 use crate::{
     formats::{Item, read::excerpt},
@@ -27,7 +27,7 @@ use crate::{
         },
     },
     output::{
-        Failure, Record, Table, Tone,
+        Exit, Failure, Record, Table, Tone,
         shell::word,
         text::{counted, grouped, quote},
     },
@@ -42,11 +42,11 @@ pub(super) struct Survey {
     /// The keys whose new name exists, if they were looked up.
     existing: u64,
     /// Whether the destination is known to have no keys.
-    pub(super) is_vacant: bool,
+    is_vacant: bool,
 }
 
-pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
-    let (client, route, output) = (job.client, &job.route, job.output());
+pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
+    let (client, output) = (job.client, &job.invocation.output);
     check_namespaces(job).await?;
     check_folder(job).await?;
     let mut survey = Survey {
@@ -55,9 +55,17 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         ..Survey::default()
     };
     if job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant {
-        let _ = job.leased.set(job.patiently(leased(job)).await?);
+        let leased = keys_where(&job.route.to, |entry| entry.lease.is_some(), job);
+        let leased = job.patiently(leased).await;
+        job.leased = match leased {
+            Err(error) if is_left_to_check(&error) => BTreeSet::new(),
+            leased => leased?,
+        };
     }
 
+    job.bar = output.progress(None, "{spinner} checking {human_pos} keys  {elapsed}");
+    let job = &*job;
+    let route = &job.route;
     let destination = job.destination();
     let options = Options {
         destination: &destination,
@@ -77,15 +85,12 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         let count = space.count(route.from.name.clone());
         survey.keys = job.patiently(count.into_future()).await?;
         return match survey.keys {
-            0 => Err(not_found(job, 0).await),
+            0 => Err(not_found(job).await),
             _ => Ok(survey),
         };
     }
+
     let keys_only = (job.is_move() && route.is_within_namespace()) || !check.limits_values();
-    let left = match job.args.dry_run {
-        true => Left::listed(),
-        false => Left::default(),
-    };
     let mut table = Table::default();
     let take = async |event| {
         let Event::Batch(batch) = event else {
@@ -105,23 +110,21 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         }
         Ok(())
     };
-    let seen = source::read(job, &[route.source()], keys_only, &left, take).await?;
-    if survey.keys + left.count() == 0 {
-        return Err(not_found(job, seen.at_destination).await);
-    }
-    job.patiently(check.end(false)).await?;
+    let unfit = source::read(job, keys_only, take).await?;
     job.bar.finish_and_clear();
     output.flush()?;
-    if seen.at_destination > 0 {
-        output.caution(format!(
-            "the destination {} is a part of the source, so what it has is left out: {}",
-            quote(&route.to.name),
-            counted(seen.at_destination, "key")
-        ));
+
+    check_nesting(&survey, job)?;
+    if survey.keys + unfit.count() == 0 {
+        return Err(not_found(job).await);
     }
+    // The transfer finds these keys again, and names them itself if it may go on.
+    if job.args.dry_run || !job.args.skip_unfit {
+        unfit.excuse(job).map_err(Failure::unchanged)?;
+    }
+    job.patiently(check.end(false)).await?;
+
     if job.args.dry_run {
-        seen.warn_of_leases(job);
-        left.warn(job);
         survey.summarize(job);
     }
     Ok(survey)
@@ -131,12 +134,14 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
 async fn is_safe(survey: &Survey, check: &Check<'_>, job: &Job<'_>) -> Result<bool, Error> {
     let Route { from, to, .. } = &job.route;
     let is_safe = job.route.is_prefix
+        && !job.is_move()
+        && !job.is_etcd
+        && job.leased.is_empty()
         && !job.args.dry_run
         && !job.route.is_nested()
         && to.name.len() <= from.name.len()
         && (survey.is_vacant || job.args.on_conflict != OnConflict::Fail)
-        && check.admits_all(&to.name)
-        && (!job.is_move() || check.require_write(&from.namespace, &from.name).is_ok());
+        && check.admits_all(&to.name);
     // An etcd namespace may have larger values than others.
     Ok(is_safe && etcd::created(&from.namespace, job.client).await?.is_none())
 }
@@ -235,18 +240,19 @@ async fn is_vacant(job: &Job<'_>) -> Result<bool, Error> {
     }
 }
 
-/// Returns the keys of the destination that have a lease.
-async fn leased(job: &Job<'_>) -> Result<HashSet<Bytes>, Error> {
-    let Side { namespace, name } = &job.route.to;
-    let mut list = first_keys(namespace, name.clone(), u32::from(!job.route.is_prefix));
-    let mut keys = HashSet::new();
+/// Returns the keys of a side that meet a condition.
+pub(super) async fn keys_where(
+    side: &Side,
+    condition: impl Fn(&Entry) -> bool,
+    job: &Job<'_>,
+) -> Result<BTreeSet<Bytes>, Error> {
+    let limit = u32::from(!job.route.is_prefix);
+    let mut list = first_keys(&side.namespace, side.name.clone(), limit);
+    let mut keys = BTreeSet::new();
     loop {
-        let page = match job.client.read(list.clone(), Default::default()).await {
-            Err(error) if is_left_to_check(&error) => return Ok(keys),
-            page => page?,
-        };
-        let leased = page.entries.iter().filter(|entry| entry.lease.is_some());
-        keys.extend(leased.map(|entry| Bytes::copy_from_slice(&entry.key)));
+        let page = job.client.read(list.clone(), Default::default()).await?;
+        let found = page.entries.iter().filter(|entry| condition(entry));
+        keys.extend(found.map(|entry| Bytes::copy_from_slice(&entry.key)));
         list.page = page.next.filter(|_| job.route.is_prefix);
         if list.page.is_none() {
             return Ok(keys);
@@ -257,6 +263,18 @@ async fn leased(job: &Job<'_>) -> Result<HashSet<Bytes>, Error> {
 /// Whether the check of the keys has the better words for an error.
 fn is_left_to_check(error: &Error) -> bool {
     matches!(error.code(), ErrorCode::Forbidden | ErrorCode::TooLarge)
+}
+
+/// Refuses a destination within the source that has keys, unless the user expects some there. They would be left out.
+fn check_nesting(survey: &Survey, job: &Job) -> Result<(), Failure> {
+    let is_expected = survey.is_vacant || job.args.on_conflict != OnConflict::Fail;
+    if is_expected || !job.route.contains_destination() {
+        return Ok(());
+    }
+    let name = quote(&job.route.to.name);
+    let message = format!("the destination {name} is a part of the source, and has keys");
+    let hint = "--on-conflict skip goes on without them; to include them, take two steps, through another namespace";
+    Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(hint))
 }
 
 /// Catches two words that were meant as two keys, or as a namespace and a key.
@@ -314,25 +332,24 @@ async fn check_folder(job: &Job<'_>) -> Result<(), Failure> {
     let space = job.client.namespace(&from.namespace);
     let with_prefix = space.count(from.name.clone()).await?;
     let in_folder = space.count(name.clone()).await?;
-    if let others @ 1.. = with_prefix.saturating_sub(in_folder) {
-        job.output().shortfall(format!(
-            "the prefix {} also matches {} outside the folder {}",
-            quote(&from.name),
-            counted(others, "key"),
-            quote(&name)
-        ));
+    let others = with_prefix.saturating_sub(in_folder);
+    if others > 0 && !job.args.dry_run {
+        let (prefix, keys, name) = (quote(&from.name), counted(others, "key"), quote(&name));
+        let effect = format!("the prefix {prefix} also takes {keys} outside the folder {name}");
+        job.invocation.prompt.confirm(effect).await?;
     }
     Ok(())
 }
 
 /// Returns the error for a source without keys.
-async fn not_found(job: &Job<'_>, at_destination: u64) -> Failure {
+async fn not_found(job: &Job<'_>) -> Failure {
     let Side { namespace, name } = &job.route.from;
     let failure = Failure::key_not_found(namespace, name);
     let failure = match job.route.is_prefix {
         false => failure,
-        true if at_destination > 0 => {
-            return failure.retold("all keys of the source are within the destination".to_owned());
+        true if job.route.contains_destination() => {
+            let name = quote(&job.route.to.name);
+            return failure.retold(format!("the source has no keys outside of {name}"));
         }
         true if name.is_empty() => failure.retold(format!("namespace {namespace:?} has no keys")),
         true => failure.retold(format!(

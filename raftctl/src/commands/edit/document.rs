@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use common::types::{Entry, ValueType};
 
+use super::{origins::Origins, types};
 use crate::{
     formats::{
         Item,
         read::{self, Event, Format, Options, Rule, Sink, excerpt},
-        shape::is_names_key,
+        shape::{folders_above, is_names_key},
         write::yaml,
     },
     operations::transfer::plan::{Plan, Wanted},
@@ -69,20 +70,60 @@ impl Settings {
         }
     }
 
-    /// Returns the changes that an import of this text would make, and the warnings about the text.
-    fn import(&self, text: &[u8]) -> Result<(Changes, Vec<String>), Failure> {
-        let (wanted, warnings) = parse(text, &self.prefix)?;
-        let plan = Plan::new(wanted, &self.shown);
-        let deletes = plan.deletes.iter().map(|old| (old.key.clone(), None));
-        let puts = plan.puts.into_iter();
-        let puts = puts.map(|(new, _)| (new.key.clone(), Some(new)));
-        Ok((deletes.chain(puts).collect(), warnings))
+    /// Returns the changes that an import of these values would make. Each key keeps its type at its new place.
+    fn import(&self, wanted: Wanted, origins: &Origins) -> Changes {
+        // The plan folds the members of a JSON object or a hash into one value. So it needs those at their new places.
+        let moved = self.moved(origins);
+        let plan = Plan::new(wanted, &moved);
+        let unchanged = plan.unchanged.iter().map(|entry| Item {
+            value_type: moved.get(&entry.key).and_then(|(_, value_type)| value_type),
+            ..Item::new(0, entry.key.clone(), entry.value.clone())
+        });
+
+        // A stored key is deleted unless the document has it, and written unless it stays as it is.
+        let stored = self.shown.entries.iter();
+        let mut changes = Changes::from_iter(stored.map(|entry| (entry.key.clone(), None)));
+        for item in plan.puts.into_iter().map(|(item, _)| item).chain(unchanged) {
+            match self.content(&item.key) == Some((&item.value, item.value_type)) {
+                true => changes.remove(&item.key),
+                false => changes.insert(item.key.clone(), Some(item)),
+            };
+        }
+        changes
+    }
+
+    /// Returns the keys that an edit keeps, under their new names.
+    fn moved(&self, origins: &Origins) -> State {
+        let stored = |path: &[u8]| self.shown.get(origins.get(path)?);
+        let mut state = State::default();
+        for (new, old) in origins.iter() {
+            // A key that moves into a JSON object or a hash becomes a member of that value.
+            let becomes_member =
+                new != old && folders_above(new).any(|path| stored(path).is_some());
+            if let Some((entry, value_type)) = stored(new).filter(|_| !becomes_member) {
+                let key = new.clone();
+                state.entries.push(Entry {
+                    key,
+                    ..entry.clone()
+                });
+                state.types.push(value_type);
+            }
+        }
+        state
+    }
+
+    /// Returns the value and the type of a key. A write of the same ones is no change.
+    pub(super) fn content(&self, key: &[u8]) -> Option<(&Bytes, Option<ValueType>)> {
+        let (entry, value_type) = self.shown.get(key)?;
+        Some((&entry.value, value_type))
     }
 }
 
 /// Settings that are open in the editor.
 pub(super) struct Document {
     pub(super) settings: Settings,
+    /// The values of the untouched text.
+    values: Wanted,
     /// What an import of the untouched text would change.
     untouched: Changes,
 }
@@ -92,13 +133,15 @@ impl Document {
     /// If the document of these settings cannot be read back.
     pub(super) fn new(settings: Settings) -> Result<Self, Failure> {
         let text = settings.text(&Changes::new());
-        let (untouched, _) = settings.import(text.as_bytes()).map_err(|failure| {
+        let (values, _) = parse(text.as_bytes(), &settings.prefix).map_err(|failure| {
             let message = format!("the keys do not form one YAML document ({failure})");
             Failure::new(Exit::ERROR, "key_refused", message)
                 .with_hint("choose a longer --prefix, or edit one key at a time")
         })?;
+        let untouched = settings.import(values.clone(), &origins(&values, &values));
         Ok(Self {
             settings,
+            values,
             untouched,
         })
     }
@@ -106,15 +149,25 @@ impl Document {
     /// Returns what the user has changed, and the warnings about the text.
     ///
     /// # Errors
-    /// If the text is invalid, or names a key that the document omits.
+    /// If the text is invalid, has a value that does not fit its type, or names a key that the document omits.
     pub(super) fn changes(&self, text: &[u8]) -> Result<(Changes, Vec<String>), Failure> {
-        let (mut changes, warnings) = self.settings.import(text)?;
+        let (mut wanted, warnings) = parse(text, &self.settings.prefix)?;
+        let origins = origins(&self.values, &wanted);
+        types::keep(
+            &mut wanted,
+            &self.values,
+            &origins,
+            &String::from_utf8_lossy(text),
+        )?;
+
+        let mut changes = self.settings.import(wanted, &origins);
         let keys = changes.keys().chain(self.untouched.keys());
         let touched: BTreeSet<Bytes> = keys
             .filter(|key| effect(&changes, key) != effect(&self.untouched, key))
             .map(unit)
             .collect();
         changes.retain(|key, _| touched.contains(&unit(key)));
+
         for item in changes.values_mut().flatten() {
             if let Some(reason) = self.settings.hidden.get(&item.key) {
                 let (line, key) = (item.line, excerpt(&item.key));
@@ -122,13 +175,29 @@ impl Document {
                 let failure = Failure::new(Exit::ERROR, "invalid_input", message);
                 return Err(failure.with_hint("remove the line, or choose another name"));
             }
-            // A string that was marked as one stays marked.
-            if let Some((_, old @ Some(ValueType::Text))) = self.settings.shown.get(&item.key) {
-                item.value_type = item.value_type.or(old);
+
+            // The document shows neither that a string is marked as one, nor that a table is a hash.
+            let origin = origins
+                .get(&item.key)
+                .and_then(|path| self.settings.content(path));
+            match origin.and_then(|(_, value_type)| value_type) {
+                Some(ValueType::Hash) if !ValueType::Hash.admits(&item.value) => {
+                    let hint =
+                        "the fields of a hash are text, so put a number or a boolean in quotes";
+                    return Err(types::lost(item, "hash").with_hint(hint));
+                }
+                old @ Some(ValueType::Hash) => item.value_type = old,
+                old @ Some(ValueType::Text) => item.value_type = item.value_type.or(old),
+                _ => {}
             }
         }
         Ok((changes, warnings))
     }
+}
+
+fn origins(old: &Wanted, new: &Wanted) -> Origins {
+    let [old, new] = [old, new].map(|all| all.iter().map(|(key, item)| (key, &item.value)));
+    Origins::new(old, new)
 }
 
 /// Whether a text has only comments and empty lines.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use common::types::ValueType;
 
 use super::document::{Changes, Settings};
 
@@ -40,7 +39,7 @@ impl ListEdit {
 pub(super) fn merge(changes: &Changes, seen: &Settings, now: &Settings) -> Merged {
     let missing = changes.iter().filter(|(key, new)| {
         let new = new.as_ref().map(|item| (&item.value, item.value_type));
-        now.hidden.contains_key(*key) || new != content(now, key)
+        now.hidden.contains_key(*key) || new != now.content(key)
     });
     let missing: Changes = missing
         .map(|(key, new)| (key.clone(), new.clone()))
@@ -48,16 +47,10 @@ pub(super) fn merge(changes: &Changes, seen: &Settings, now: &Settings) -> Merge
     let lists = contested_lists(changes, seen, now);
     let (conflicts, clean) = missing.into_iter().partition(|(key, _)| {
         now.hidden.contains_key(key)
-            || content(seen, key) != content(now, key)
+            || seen.content(key) != now.content(key)
             || elements(key).any(|(list, _)| lists.contains(list))
     });
     Merged { clean, conflicts }
-}
-
-/// Returns the value and the type of a key. A write of the same value is no change that an edit could revert.
-fn content<'a>(settings: &'a Settings, key: &[u8]) -> Option<(&'a Bytes, Option<ValueType>)> {
-    let (entry, value_type) = settings.shown.get(key)?;
-    Some((&entry.value, value_type))
 }
 
 /// Returns the lists that cannot be merged key by key.
@@ -75,7 +68,7 @@ fn contested_lists<'a>(
     let (ours, theirs) = (indexes(kept.chain(written)), indexes(keys(now)));
     let changed = keys(seen)
         .chain(keys(now))
-        .filter(|key| content(seen, key) != content(now, key));
+        .filter(|key| seen.content(key) != now.content(key));
     let sides = [(indexes(changes.keys()), ours), (indexes(changed), theirs)];
     let is_contested = |list: &[u8], old: &BTreeSet<usize>| {
         let edits = sides.each_ref().map(|(touched, after)| {

@@ -3,56 +3,55 @@
 mod document;
 mod lifetimes;
 mod merge;
+mod origins;
 mod prefix;
 #[cfg(test)]
 mod tests;
+mod types;
 
-use std::time::Duration;
+use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     json::Current,
     protocol::TypedPut,
-    types::{Condition, Consistency, Entry, Get, Lifetime, Put, Sender, WhoAmI},
+    types::{Condition, Consistency, Entry, Get, Lifetime, Put, Sender, ValueType, WhoAmI},
 };
+use serde::de::IgnoredAny;
 use serde_json::json;
-use similar::TextDiff;
 
 use super::Invocation;
 use crate::{
     args::{KeyArgs, bytes},
     mistakes::{folder, typo},
-    operations::types::kind::Edited,
+    operations::types::kind::{Edited, is_json},
     output::{
-        self, Exit, Failure, Hint, Record, Value, command,
+        Exit, Failure, Hint, Record, Value, command, diff,
         error::arguments,
         hint,
         shell::{option, subcommand},
-        text::{escape, quote},
+        text::quote,
     },
     system::editor::{Draft, not_text},
 };
-
-/// A longer search for differences is cut short.
-const DIFF_TIME: Duration = Duration::from_secs(1);
 
 const USAGE: &str =
     "raftctl edit [OPTIONS] <NS> <KEY>\n       raftctl edit [OPTIONS] <NS> --prefix <P>";
 
 const DETAILS: &str = "\
 Opens the value in $VISUAL, $EDITOR or vi, and writes it when the editor exits. A missing key is \
-created. The key keeps its TTL and its type. The value must be UTF-8 text. A newline that the editor adds at \
-the end is removed. If KEY does not exist but is a folder with keys, a terminal offers to edit those.
-
-If someone else changes the key in the meantime, nothing is written and the exit code is 4. The \
-differences are printed on stderr, and your text is kept in a file.
+created, unless it names a folder with keys. The key keeps its TTL and its type. The value must be \
+UTF-8 text. A newline that the editor adds at the end is removed.
 
 --prefix opens all keys with the prefix as one YAML document, like a nested export. \
 It shows your changes and writes only those, in one transaction. A setting that you remove is deleted, \
-and an empty file cancels the edit. Changes that others make in the meantime stay. If one conflicts with \
-yours, or the YAML is invalid, nothing is written: a terminal offers the editor again, and otherwise \
-your text is kept in a file. Collections, binary values and keys with a lease are not shown, and stay.
+and an empty file cancels the edit. A setting keeps its TTL and its type, also under a new name. \
+Collections, binary values and keys with a lease are not shown, and stay.
+
+Nothing is written if JSON or YAML no longer parses, if a value no longer fits its type, or if someone \
+else's change conflicts with yours. A terminal then offers the editor again. Otherwise your text is \
+kept in a file, and the exit code is 1, or 4 after a conflict.
 
 Plain output: CHANGED (true or false), REVISION, VERSION. With --prefix: CHANGED, REVISION, WRITTEN, \
 DELETED.";
@@ -98,9 +97,6 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
     let output = &invocation.output;
     let KeyArgs { namespace, key } = at;
     let client = invocation.connect().await?;
-    if let Some(folder) = chosen_folder(at, &client, invocation).await? {
-        return prefix::run(namespace, &folder, invocation).await;
-    }
 
     let read = async || {
         let get = Get::new(namespace, key.clone());
@@ -122,12 +118,20 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             Err(error @ Error::Forbidden { .. }) => return Err(forbidden(error, at, &client).await),
             found => found?,
         };
+        if base.is_none()
+            && let Some(folder) = chosen_folder(at, &client, invocation).await?
+        {
+            return prefix::run(namespace, &folder, invocation).await;
+        }
+
         let original = text(namespace, key, base.as_ref())?;
-        let Some(draft) = Draft::edit(key, &original).await? else {
+        let Some((draft, value_type)) = edit_value(at, &original, old_type, invocation).await?
+        else {
             let written = base.map(|base| (base.revision, base.version));
             let text = "unchanged: nothing was written".to_owned();
             return output.done_as(&record(false, written), text);
         };
+
         let condition = match &base {
             Some(entry) => Condition::Revision(entry.revision),
             None => Condition::Absent,
@@ -137,93 +141,180 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             lifetime: Lifetime::Keep,
             ..Put::new(namespace, key.clone(), draft.text.clone())
         };
-        let Edited {
-            value_type,
-            warning,
-        } = Edited::new(&original, old_type, &draft.text);
         match client.put_typed(TypedPut { put, value_type }).await {
             Ok(reply) => {
                 draft.discard();
-                if let Some(warning) = warning {
-                    output::warning(&warning);
-                }
-
-                let (revision, version) = (reply.revision, reply.version);
                 if reply.namespace_created {
                     typo::note_created(namespace, output);
                 }
+                let (revision, version) = (reply.revision, reply.version);
                 let text = format!("revision {revision}  version {version}");
                 return output.done_as(&record(true, Some((revision, version))), text);
             }
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
             Err(error) => return Err(error.into()),
         }
-        let (theirs, _) = read().await?;
-        let difference = difference(key, theirs.as_ref(), &draft.text);
-        output.difference(&difference);
-        let kept = draft.keep();
 
-        let (question, cause, remedy) = match theirs {
-            Some(_) => (
-                "Someone else changed the key. Edit the new value?",
-                format!("someone else changed key {}", quote(key)),
-                " opens the new value",
-            ),
-            None => (
-                "The key has expired or was deleted. Edit it as a new key?",
-                format!("key {} has expired or was deleted", quote(key)),
-                " creates it again",
-            ),
-        };
-        if !invocation.prompt.agrees(question.to_owned()).await? {
-            let message = format!("{cause}; nothing was written");
-            let hint = hint![
-                command(format!("edit {}", arguments(namespace, key))),
-                remedy
-            ];
-            let current = theirs.map(|entry| Current {
-                version: entry.version,
-                revision: entry.revision.into(),
-            });
-            let details = Record::new()
-                .json("key", key)
-                .json("current", json!(current))
-                .json("difference", difference)
-                .json("kept", kept.display().to_string());
-            let failure = Failure::new(Exit::PRECONDITION, "condition_failed", message);
-            return Err(failure.with_hint(hint).with_details(details));
-        }
+        let (theirs, _) = read().await?;
+        on_conflict(at, theirs, &draft, invocation).await?;
     }
 }
 
-/// Returns the folder to edit instead of the key, if the key only names a folder and the user agrees.
+/// Lets the user edit a value until it fits its type. Returns the text and its type, or `None` if it is unchanged.
+async fn edit_value(
+    at: &KeyArgs,
+    original: &[u8],
+    stored: Option<ValueType>,
+    invocation: &Invocation,
+) -> Result<Option<(Draft, Option<ValueType>)>, Failure> {
+    let Some(mut draft) = Draft::edit(&at.key, original).await? else {
+        return Ok(None);
+    };
+
+    while draft.text != original {
+        let Some(problem) = misfit(original, stored, &draft.text) else {
+            return Ok(Some((draft, stored)));
+        };
+        let name = arguments(&at.namespace, &at.key);
+        let put = command(format!("put {name} --file FILE --type text --keep-ttl"));
+        let failure = Failure::new(Exit::ERROR, "invalid_input", problem)
+            .with_hint(hint!["correct it, or change the type with ", put]);
+        correct(failure, &mut draft, invocation).await?;
+    }
+    draft.discard();
+    Ok(None)
+}
+
+/// Returns why an edited text cannot replace a value. The reason has no part of either, which may be secrets.
+fn misfit(original: &[u8], stored: Option<ValueType>, text: &[u8]) -> Option<String> {
+    // Programs also parse an object or an array that has no type.
+    let guessed = is_json(original, false).then_some(ValueType::Json);
+    let wanted = stored.or(guessed)?;
+    if Edited::new(original, Some(wanted), text)
+        .value_type
+        .is_some()
+    {
+        return None;
+    }
+
+    let place = match serde_json::from_slice::<IgnoredAny>(text) {
+        Err(error) => format!("line {}, column {}: ", error.line(), error.column()),
+        Ok(_) => String::new(),
+    };
+    Some(format!("{place}the text is not {}", wanted.description()))
+}
+
+/// Tells the user that someone else has changed the key. Fails unless the user wants to edit it again.
+async fn on_conflict(
+    at: &KeyArgs,
+    theirs: Option<Entry>,
+    draft: &Draft,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    // A log must have no values.
+    if io::stderr().is_terminal() {
+        let value = theirs.as_ref().map(|entry| &entry.value[..]);
+        let mut lines = vec![diff::note("from the current value to your text")];
+        lines.extend(diff::lines(value, Some(&draft.text)));
+        invocation
+            .output
+            .preview(|style| diff::unified(&lines, style.color));
+    }
+
+    let key = quote(&at.key);
+    let (question, cause, remedy) = match theirs {
+        Some(_) => (
+            "Edit the new value?",
+            format!("someone else changed key {key}"),
+            " opens the new value",
+        ),
+        None => (
+            "Edit it as a new key?",
+            format!("key {key} has expired or was deleted"),
+            " creates it again",
+        ),
+    };
+    let edit = command(format!("edit {}", arguments(&at.namespace, &at.key)));
+    let message = format!("{cause}; nothing was written");
+    let failure = Failure::new(Exit::PRECONDITION, "condition_failed", message)
+        .with_hint(hint![edit, remedy]);
+
+    let current = theirs.map(|entry| Current {
+        version: entry.version,
+        revision: entry.revision.into(),
+    });
+    let details = Record::new()
+        .json("key", &at.key)
+        .json("current", json!(current));
+    offer_editor(question, failure, details, draft, invocation).await
+}
+
+/// Opens an invalid text in the editor again, if the user wants that.
+async fn correct(
+    failure: Failure,
+    draft: &mut Draft,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let message = format!("{failure}; nothing was written");
+    let failure = failure.with_message(message);
+    offer_editor(
+        "Edit the file again?",
+        failure,
+        Record::new(),
+        draft,
+        invocation,
+    )
+    .await?;
+    draft.reopen().await
+}
+
+/// Ends the command with a failure, unless the user sees it and wants the editor again.
+async fn offer_editor(
+    question: &str,
+    failure: Failure,
+    details: Record,
+    draft: &Draft,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    if !can_ask(invocation) {
+        return Err(failure.with_details(details.json("kept", draft.path().display().to_string())));
+    }
+
+    invocation.output.failure(&failure);
+    match invocation.prompt.agrees(question.to_owned()).await? {
+        true => Ok(()),
+        false => Err(Failure::Silent(failure.exit())),
+    }
+}
+
+/// Whether the user can decide what to edit. `--yes` must not: an editor that is a script would repeat its changes.
+fn can_ask(invocation: &Invocation) -> bool {
+    invocation.prompt.is_interactive() && !invocation.prompt.assumes_yes()
+}
+
+/// Returns the folder to edit instead of a missing key, if the key names one and the user agrees.
 ///
-/// A script may create such a key on purpose, so it only gets a note.
+/// # Errors
+/// If the user cannot be asked. An editor that is a script would find nothing to change, and succeed.
 async fn chosen_folder(
     at: &KeyArgs,
     client: &Client,
     invocation: &Invocation,
 ) -> Result<Option<Bytes>, Failure> {
-    let (output, prompt) = (&invocation.output, invocation.prompt);
-    if output.is_quiet() {
-        return Ok(None);
-    }
     let Some(folder) = folder::instead_of(&at.namespace, &at.key, client).await else {
         return Ok(None);
     };
 
     let (key, shown) = (quote(&at.key), quote(&folder));
-    output.remark(hint![
-        format!("key {key} does not exist, but the folder {shown} has keys; "),
-        edit_command(&at.namespace, &folder),
-        " opens them as one document"
-    ]);
+    if !can_ask(invocation) {
+        let message = format!("key {key} does not exist, but the folder {shown} has keys");
+        let edit = edit_command(&at.namespace, &folder);
+        let hint = hint![edit, " opens them as one document; `put` creates the key"];
+        return Err(Failure::usage(message, hint));
+    }
 
-    // The editor would cover the note at once, so ask first. `--yes` must not change what a script edits.
-    let can_ask = prompt.is_interactive() && !prompt.assumes_yes();
     let question = format!("Edit the keys in {shown} instead of a new key?");
-    let is_chosen = can_ask && prompt.agrees(question).await?;
-    Ok(is_chosen.then_some(folder))
+    Ok(invocation.prompt.agrees(question).await?.then_some(folder))
 }
 
 /// Returns the failure for a key that the user may not read.
@@ -269,20 +360,4 @@ fn text(namespace: &str, key: &[u8], entry: Option<&Entry>) -> Result<Bytes, Fai
         return Ok(entry.value.clone());
     }
     Err(not_text(namespace, key, entry.revision))
-}
-
-/// Returns the differences between the current value and the text of the user.
-fn difference(key: &[u8], theirs: Option<&Entry>, ours: &[u8]) -> String {
-    let key = escape(key);
-    let now = match theirs {
-        Some(entry) => format!("{key} at revision {}", entry.revision),
-        None => format!("{key} has expired or was deleted"),
-    };
-    let theirs = theirs.map_or_else(Bytes::new, |entry| entry.value.clone());
-    let theirs = String::from_utf8_lossy(&theirs);
-    let ours = String::from_utf8_lossy(ours);
-    let mut config = TextDiff::configure();
-    let diff = config.timeout(DIFF_TIME).diff_lines(&theirs, &ours);
-    let mut unified = diff.unified_diff();
-    unified.header(&now, "your text").to_string()
 }

@@ -3,6 +3,8 @@
 //! Only the keys that the user has changed are written, in one transaction that compares each of them. The file is
 //! removed only when its changes are stored, or the user has emptied it.
 
+use std::io::{self, IsTerminal};
+
 use bytes::Bytes;
 use common::{Error, ErrorCode, types::Revision};
 use serde_json::json;
@@ -12,6 +14,7 @@ use super::{
     document::{Changes, Document, Settings, is_blank},
     lifetimes,
     merge::{Merged, merge},
+    offer_editor,
 };
 use crate::{
     commands::{plans, undo::offer::revert_keys},
@@ -66,7 +69,6 @@ pub(super) async fn run(
 
 impl Edit<'_> {
     async fn run(&self) -> Result<(), Failure> {
-        let output = &self.invocation.output;
         let mut document = Document::new(self.read().await?)?;
         let text = self.text(&document.settings, &Merged::default());
         let Some(mut draft) = Draft::edit(FILE, text.as_bytes()).await? else {
@@ -82,15 +84,9 @@ impl Edit<'_> {
 
             let (changes, warnings) = match document.changes(&draft.text) {
                 Ok(read) => read,
-                Err(failure) if self.can_ask() => {
-                    output.failure(&failure);
-                    self.ask("Edit the file again?", failure.exit()).await?;
-                    draft.reopen().await?;
-                    continue;
-                }
                 Err(failure) => {
-                    let message = format!("{failure}; nothing was written");
-                    return Err(kept(failure.with_message(message), Record::new(), draft));
+                    super::correct(failure, &mut draft, self.invocation).await?;
+                    continue;
                 }
             };
             warnings.iter().for_each(|text| output::warning(text));
@@ -110,21 +106,13 @@ impl Edit<'_> {
             // Someone else's change conflicts with the edit. If the user cannot be asked, fail and keep the file.
             self.show_conflicts(&merged.conflicts, &now);
             let failure = self.conflict(&merged.conflicts, &document.settings, &now);
-            if !self.can_ask() {
-                let keys = merged
-                    .conflicts
-                    .keys()
-                    .map(|it| String::from_utf8_lossy(it));
-                let details = Record::new().json("keys", json!(Vec::from_iter(keys)));
-                return Err(kept(failure, details, draft));
-            }
-
-            output.preview(|_| format!("{failure}\n"));
-            self.ask(
-                "Edit the new values, with your other changes?",
-                failure.exit(),
-            )
-            .await?;
+            let keys = merged
+                .conflicts
+                .keys()
+                .map(|key| String::from_utf8_lossy(key));
+            let details = Record::new().json("keys", json!(Vec::from_iter(keys)));
+            let question = "Edit the new values, with your other changes?";
+            offer_editor(question, failure, details, &draft, self.invocation).await?;
 
             // Start again from the current keys. The new text keeps the user's changes that did not conflict.
             document = Document::new(now)?;
@@ -180,15 +168,12 @@ impl Edit<'_> {
             if !merged.conflicts.is_empty() {
                 return Ok(Outcome::Conflict(merged, now));
             }
-            let (clean, lost_ttl) = lifetimes::follow_elements(merged.clean, &now);
+            let (clean, doubt) = lifetimes::follow(merged.clean, &now);
             let plan = plan(&clean, &now);
             if plan.is_empty() {
                 return Ok(Outcome::Unchanged);
             }
-            if let Some(warning) = lost_ttl.filter(|_| !is_shown) {
-                self.invocation.output.shortfall(warning);
-            }
-            if !std::mem::replace(&mut is_shown, true) && self.show(&plan, &now).await? {
+            if !std::mem::replace(&mut is_shown, true) && self.show(&plan, doubt, &now).await? {
                 // The answer may have taken long.
                 continue;
             }
@@ -199,19 +184,27 @@ impl Edit<'_> {
         Err(plans::outpaced())
     }
 
-    /// Shows the changes, and has deletes confirmed. Returns whether that was needed.
-    async fn show(&self, plan: &Plan<'_>, now: &Settings) -> Result<bool, Failure> {
+    /// Shows the changes, and has deletes and a doubt confirmed. Returns whether that was needed.
+    async fn show(
+        &self,
+        plan: &Plan<'_>,
+        doubt: Option<String>,
+        now: &Settings,
+    ) -> Result<bool, Failure> {
         let Invocation { output, prompt, .. } = self.invocation;
         plans::preview(plan, usize::MAX, output);
-        plans::warn_of_types(plan, &now.shown, output);
+
         // As in an import, even a script must confirm that nothing is left.
         let deletes_all = plan.puts.is_empty() && plan.deletes.len() == now.shown.entries.len();
         let asks = !plan.deletes.is_empty() && (deletes_all || prompt.is_interactive());
-        if asks {
-            let keys = counted(plan.deletes.len() as u64, "key");
-            prompt.confirm(format!("this deletes {keys}")).await?;
+        let keys = counted(plan.deletes.len() as u64, "key");
+        let deletes = asks.then(|| format!("this deletes {keys}"));
+
+        let effects = Vec::from_iter(deletes.into_iter().chain(doubt));
+        if !effects.is_empty() {
+            prompt.confirm(effects.join(", and ")).await?;
         }
-        Ok(asks)
+        Ok(!effects.is_empty())
     }
 
     /// Sends the transaction. Returns nothing if another client was faster.
@@ -229,21 +222,7 @@ impl Edit<'_> {
         Ok(writer.progress().revision())
     }
 
-    /// Whether the user can decide to open the editor again. `--yes` must not: an editor that is a script would repeat
-    /// its changes on the newer values.
-    fn can_ask(&self) -> bool {
-        let prompt = self.invocation.prompt;
-        prompt.is_interactive() && !prompt.assumes_yes()
-    }
-
-    /// Ends the command with this code, unless the user agrees.
-    async fn ask(&self, question: &str, exit: Exit) -> Result<(), Failure> {
-        match self.invocation.prompt.agrees(question.to_owned()).await? {
-            true => Ok(()),
-            false => Err(Failure::Silent(exit)),
-        }
-    }
-
+    /// Shows both sides of each conflict. Only a terminal gets them, because a log must have no values.
     fn show_conflicts(&self, conflicts: &Changes, now: &Settings) {
         let output = &self.invocation.output;
         let record = |(key, ours): (&Bytes, &Option<Item>)| {
@@ -256,7 +235,7 @@ impl Edit<'_> {
             let record = record.field("theirs", &theirs).may_cut();
             record.field("yours", &ours).may_cut()
         };
-        if !output.is_quiet() {
+        if !output.is_quiet() && io::stderr().is_terminal() {
             let records = Vec::from_iter(conflicts.iter().map(record));
             output.preview(|style| Table::default().part(&records, style));
         }
@@ -335,11 +314,6 @@ fn plan<'a>(changes: &Changes, now: &'a Settings) -> Plan<'a> {
         }
     }
     plan
-}
-
-/// Keeps the file, and adds its path to the details of a failure.
-fn kept(failure: Failure, details: Record, draft: Draft) -> Failure {
-    failure.with_details(details.json("kept", draft.keep().display().to_string()))
 }
 
 fn refused(error: Error) -> Failure {

@@ -8,17 +8,19 @@ use common::types::{Entry, Lifetime, Sender, ValueType};
 use super::{
     document::{Changes, Document, Settings, is_blank},
     granted_folder,
-    lifetimes::follow_elements,
+    lifetimes::follow,
     merge::merge,
+    misfit,
 };
 use crate::{args::KeyArgs, waiting::prefix::State};
 
-/// Returns the settings for words of `key=text` and `key:=json`.
+/// Returns the settings for words of `key=text`, `key:=json` and `key#=hash`.
 fn settings(keys: &str) -> Settings {
     let mut words = Vec::from_iter(keys.split_whitespace().map(|word| {
         let (key, value) = word.split_once('=').unwrap();
-        let value_type = key.ends_with(':').then_some(ValueType::Json);
-        (key.trim_end_matches(':'), value, value_type)
+        let json = key.ends_with(':').then_some(ValueType::Json);
+        let hash = key.ends_with('#').then_some(ValueType::Hash);
+        (key.trim_end_matches([':', '#']), value, json.or(hash))
     }));
     words.sort_by_key(|(key, ..)| *key);
     let mut state = State::default();
@@ -46,7 +48,11 @@ fn words(changes: &Changes) -> String {
         let Some(new) = new else {
             return format!("-{key}");
         };
-        let sign = if new.value_type.is_some() { ":=" } else { "=" };
+        let sign = match new.value_type {
+            Some(ValueType::Hash) => "#=",
+            Some(_) => ":=",
+            None => "=",
+        };
         format!("{key}{sign}{}", str::from_utf8(&new.value).unwrap())
     });
     Vec::from_iter(words).join(" ")
@@ -83,6 +89,81 @@ fn an_edit_changes_values_types_and_objects() {
         let document = Document::new(settings(keys)).unwrap();
         let (changes, _) = document.changes(text.as_bytes()).unwrap();
         assert_eq!(words(&changes), expected);
+    }
+}
+
+#[test]
+fn a_setting_keeps_its_type_with_a_new_value_or_place() {
+    let hash = r#"h#={"a":"x"}"#;
+    for (keys, text, expected) in [
+        ("a=DE b=v1", "{a: NO, b: 1.10}", "a=NO b=1.10"),
+        ("a:=30 b:=~ c=x", "{a: '30s', b: x, c: ~}", "a=30s b=x c:=~"),
+        (r#"a:="DE""#, "a: NO", r#"a:="NO""#),
+        (hash, "h: {a: 5}", r#"h#={"a":"5"}"#),
+        (hash, "h: {}", "h#={}"),
+        (hash, "g: {a: x}", r#"g#={"a":"x"} -h"#),
+        (hash, "t: {h: {a: x}}", r#"-h t/h#={"a":"x"}"#),
+        (
+            r#"o:=[1] s:="x""#,
+            "{p: [1], t: x}",
+            r#"-o p:=[1] -s t:="x""#,
+        ),
+        (
+            r#"b=y1 h#={"a":"x"}"#,
+            "h: {a: x, b: y1}",
+            r#"-b h#={"a":"x","b":"y1"}"#,
+        ),
+        ("l/0=a l/1:=5", "l: [5]", "l/0:=5 -l/1"),
+        (
+            r#"l/0#={"a":"x"}"#,
+            "l: [b, {a: x}]",
+            r#"l/0=b l/1#={"a":"x"}"#,
+        ),
+    ] {
+        let document = Document::new(settings(keys)).unwrap();
+        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        assert_eq!(words(&changes), expected, "{keys} as {text}");
+    }
+}
+
+#[test]
+fn a_setting_that_no_longer_fits_its_type_is_refused() {
+    for (keys, text, expected) in [
+        ("a:=true", "a: flase", r#""app/a" is no longer a boolean"#),
+        (
+            r#"o:={"a":1}"#,
+            "o: {a: x}",
+            r#""app/o/a" is no longer a number"#,
+        ),
+        (
+            r#"h#={"a":"x"}"#,
+            "h: {a: x, b: 1}",
+            r#""app/h" is no longer a hash"#,
+        ),
+        (r#"h#={"a":"x"}"#, "h: x", r#""app/h" is no longer a hash"#),
+    ] {
+        let document = Document::new(settings(keys)).unwrap();
+        let failure = document.changes(text.as_bytes()).unwrap_err();
+        assert_eq!(failure.to_string(), format!("line 1: key {expected}"));
+    }
+}
+
+#[test]
+fn json_must_stay_json_even_without_a_type() {
+    let (json, hash) = (Some(ValueType::Json), Some(ValueType::Hash));
+    for (original, stored, text, fits) in [
+        ("1", json, "true", true),
+        ("yes", json, "no", true),
+        ("true", json, "flase", false),
+        ("{}", None, "[1]", true),
+        ("{}", None, "{", false),
+        ("{}", Some(ValueType::Text), "{", true),
+        ("5", None, "five", true),
+        ("{}", hash, r#"{"a":"1"}"#, true),
+        ("{}", hash, r#"{"a":1}"#, false),
+    ] {
+        let problem = misfit(original.as_bytes(), stored, text.as_bytes());
+        assert_eq!(problem.is_none(), fits, "{original} to {text}");
     }
 }
 
@@ -150,34 +231,37 @@ fn only_what_both_have_changed_is_a_conflict() {
 }
 
 #[test]
-fn a_ttl_moves_with_its_element() {
+fn a_ttl_moves_with_its_setting() {
     for (text, expected) in [
-        ("a: [y, z]", "0=10 1=none"),
-        ("a: [w, x, y, z]", "1=none 2=10"),
-        ("a: [x, w, y, z]", "1=default 2=10"),
-        ("a: [y, x, z]", "0=10 1=none"),
+        ("a: [y, z]", "a/0=10 a/1=none"),
+        ("a: [w, x, y, z]", "a/0=default a/1=none a/2=10 a/3=none"),
+        ("a: [x, w, y, z]", "a/1=default a/2=10 a/3=none"),
+        ("a: [y, x, z]", "a/0=10 a/1=none"),
         ("a: [x, edited, z]", ""),
-        ("a: [x, z]", "1=none"),
-        ("a: [x, new]", "1=default"),
+        ("a: [x, z]", "a/1=none"),
+        ("a: [x, new]", "a/1=default"),
+        ("b: [x, y, z]", "b/0=none b/1=10 b/2=none"),
+        ("{a: [x, z], b: y}", "a/1=none b=10"),
+        ("{a: [x, z], b: new}", "a/1=none b=default"),
     ] {
         let mut now = settings("a/0=x a/1=y a/2=z");
         now.shown.entries[1].ttl = Some(Duration::from_secs(10));
         let document = Document::new(now).unwrap();
         let (changes, _) = document.changes(text.as_bytes()).unwrap();
 
-        let (changes, warning) = follow_elements(changes, &document.settings);
-        assert_eq!(warning.is_some(), text.contains("new"), "{text}");
+        let (changes, doubt) = follow(changes, &document.settings);
+        assert_eq!(doubt.is_some(), text.contains("new"), "{text}");
 
         let lifetimes = changes.values().flatten().filter_map(|item| {
             let lifetime = match item.lifetime {
                 Lifetime::Ttl(ttl) => ttl.as_secs().to_string(),
                 Lifetime::Forever => "none".to_owned(),
-                Lifetime::Default if item.key != "app/a/3" => "default".to_owned(),
+                Lifetime::Default => "default".to_owned(),
                 _ => return None,
             };
             Some(format!(
                 "{}={lifetime}",
-                str::from_utf8(&item.key[6..]).unwrap()
+                str::from_utf8(&item.key[4..]).unwrap()
             ))
         });
         assert_eq!(Vec::from_iter(lifetimes).join(" "), expected, "{text}");

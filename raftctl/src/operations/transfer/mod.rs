@@ -13,7 +13,6 @@
 //! | [`progress`] | What the writer has done so far. |
 //! | [`cluster`], [`etcd`] | Send one transaction. |
 //! | [`check`], [`misfits`] | Find what the cluster would refuse, before the first write. |
-//! | [`expiry`] | Finds the TTLs that an overwrite has changed. |
 //! | [`plan`] | The changes that make a prefix equal to a source. |
 //! | [`place`] | Names a key or line of the source in an error. |
 //!
@@ -28,7 +27,6 @@ mod change;
 pub(crate) mod check;
 mod cluster;
 pub(crate) mod etcd;
-pub(crate) mod expiry;
 mod misfits;
 mod parts;
 pub(crate) mod place;

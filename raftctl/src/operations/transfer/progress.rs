@@ -6,7 +6,6 @@ use bytes::Bytes;
 use common::types::Revision;
 
 use super::change::{Action, Change};
-use crate::formats::shape::is_names_key;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
@@ -28,9 +27,6 @@ pub(crate) struct Progress {
 pub(crate) struct Touched {
     /// The lowest and the highest one.
     pub(crate) bounds: Option<[Bytes; 2]>,
-
-    /// Whether one records the [shape](crate::formats::shape) of imported settings.
-    pub(crate) has_names: bool,
 }
 
 impl Progress {
@@ -90,8 +86,6 @@ impl Touched {
             } else if key > high {
                 *high = key.clone();
             }
-
-            self.has_names |= is_names_key(key);
         }
     }
 }

@@ -237,7 +237,6 @@ const SOURCE: [(&str, usize); 9] = [
 fn items(key: &'static str, length: usize) -> Vec<Item> {
     let has_parts = key.starts_with(char::is_uppercase);
     let origin = Origin {
-        create_revision: 1,
         size: length as u64,
         has_parts,
     };

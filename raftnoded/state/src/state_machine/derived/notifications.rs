@@ -194,11 +194,16 @@ impl Notifications {
 /// Adds the names of what a step has done to the key of a notification, except for `del`.
 fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static str>) {
     let is_deleted = notification.name == DEL;
+    let renamed = [if is_deleted {
+        "rename_from"
+    } else {
+        "rename_to"
+    }];
 
     names.extend_from_slice(match step {
         Step::Mutate(step) | Step::Shrink(step) => return add_mutation(step, notification, names),
-        Step::Rename(_) if is_deleted => &["rename_from"],
-        Step::Rename(_) => &["rename_to"],
+        Step::Rename(_) => &renamed[..],
+        Step::Move(step) if step.from.namespace == step.to.namespace => &renamed,
         Step::Put(put) | Step::PutTyped(TypedPut { put, .. })
             if matches!(put.lifetime, Lifetime::Ttl(_)) =>
         {
