@@ -80,15 +80,6 @@ pub(crate) trait Receiver {
     async fn flush(&mut self) -> Result<(), Failure>;
 }
 
-/// A receiver that can go on in a newer state. It must not [want](Receiver::wants) its last key again.
-pub(crate) trait Resumable: Receiver {
-    /// Returns the last key that it is done with.
-    fn last(&self) -> Option<Bytes>;
-
-    /// Gives up the key that it has begun. The keys after the last one then come from the current state.
-    fn resume(&mut self);
-}
-
 /// The options of one attempt to read.
 #[derive(Default)]
 pub(crate) struct Reading {
@@ -190,31 +181,6 @@ impl Export<'_> {
         };
         lines.file.write_json(lines.writer.finish()?).await?;
         Ok(exported)
-    }
-
-    /// Reads all keys. If their state is lost, it continues after the last key in the current state.
-    pub(crate) async fn read_all(
-        &self,
-        mut reading: Reading,
-        receiver: &mut impl Resumable,
-    ) -> Result<(), Failure> {
-        let is_prefix = matches!(self.targets, [WatchTarget::Prefix(_)]);
-        let mut attempt = 1;
-        loop {
-            let before = receiver.last();
-            reading.start = before.clone().filter(|_| is_prefix);
-            match self.read(&reading, receiver).await {
-                Err(Failure::Api(Error::ViewNotFound)) if attempt < ATTEMPTS => {
-                    attempt = if receiver.last() == before {
-                        attempt + 1
-                    } else {
-                        1
-                    };
-                    receiver.resume();
-                }
-                read => return read.map(drop),
-            }
-        }
     }
 
     /// Reads the keys once.

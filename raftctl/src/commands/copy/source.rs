@@ -6,7 +6,7 @@ use std::{cell::RefCell, future::pending, time::Instant};
 
 use bytes::Bytes;
 use common::{
-    ErrorCode,
+    Error,
     types::{BloomBlock, Element, Entry, StreamId, ValueType},
 };
 use tokio::sync::mpsc::{self, Sender};
@@ -15,7 +15,7 @@ use super::Job;
 use crate::{
     formats::{Batches, FilterPart, Item, Origin, Parts, read::excerpt},
     operations::{
-        export::{Export, Reading, Receiver, Resumable},
+        export::{Export, Reading, Receiver},
         transfer::lifetime_of,
     },
     output::{Exit, Failure, Tally},
@@ -108,7 +108,6 @@ pub(super) async fn read(
             parts: None,
             filter: None,
             unfit: Left::default(),
-            has_lost_revision: false,
         };
         let read = source.run().await;
         *ended.borrow_mut() = read.map(|()| std::mem::take(&mut source.unfit));
@@ -143,15 +142,13 @@ struct Source<'a> {
     keys: u64,
     /// The time from which the TTLs of the current page count.
     read_at: Option<Instant>,
-    /// The last key that is done with.
+    /// The last key that the reader has offered.
     last: Option<Bytes>,
     /// The collection that is being read.
     parts: Option<Parts>,
     /// The Bloom filter that is being read.
     filter: Option<Item>,
     unfit: Left,
-    /// Whether further contents would be newer than the earlier ones.
-    has_lost_revision: bool,
 }
 
 impl Source<'_> {
@@ -166,12 +163,26 @@ impl Source<'_> {
             output: job.output(),
             progress: &|_| {},
         };
-        let reading = Reading {
-            start: None,
-            keys_only: self.keys_only,
-            uses_history: !self.keys_only,
-        };
-        export.read_all(reading, self).await?;
+
+        loop {
+            let reading = Reading {
+                start: self.last.clone(),
+                keys_only: self.keys_only,
+                uses_history: !self.keys_only,
+            };
+            match export.read(&reading, self).await {
+                Ok(_) => break,
+                // Names may continue in a newer state, because a move takes whatever a key has when it is renamed.
+                Err(Failure::Api(Error::ViewNotFound))
+                    if self.keys_only && self.last != reading.start => {}
+                Err(failure @ Failure::Api(Error::ViewNotFound)) => {
+                    let message = "the leader has changed, and the history lacks the revision at which the source was read";
+                    let hint = "start again; a history in the source prevents this";
+                    return Err(failure.retold(message.to_owned()).with_hint(hint));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
         self.end_batch();
         self.flush().await
     }
@@ -218,40 +229,26 @@ impl Source<'_> {
     }
 }
 
-impl Resumable for Source<'_> {
-    fn last(&self) -> Option<Bytes> {
-        self.last.clone()
-    }
-
-    fn resume(&mut self) {
-        // Names may come from a newer state, because a move takes whatever a key has when it is renamed.
-        self.has_lost_revision = !self.keys_only && self.read_at.is_some();
-    }
-}
-
 impl Receiver for Source<'_> {
     async fn begin_page(&mut self, _: &[Entry], read_at: Instant) -> Result<(), Failure> {
-        if self.has_lost_revision {
-            let message = "the leader has changed, and the history lacks the revision at which the source was read";
-            let hint = "start again; a history in the source prevents this";
-            let code = ErrorCode::ViewNotFound.as_str();
-            return Err(Failure::new(Exit::ERROR, code, message).with_hint(hint));
-        }
         self.read_at = Some(read_at);
         Ok(())
     }
 
     fn wants(&mut self, entry: &Entry) -> bool {
-        let is_done = self.last.as_ref().is_some_and(|last| entry.key <= last);
-        if is_done || self.job.route.is_at_destination(&entry.key) {
+        if self.last.as_ref().is_some_and(|last| entry.key <= last) {
             return false;
         }
-        let Some(reason) = self.obstacle(entry) else {
-            return true;
-        };
-        self.unfit.add(&entry.key, reason, self.job);
         self.last = Some(entry.key.clone());
-        false
+
+        if self.job.route.is_at_destination(&entry.key) {
+            return false;
+        }
+        let obstacle = self.obstacle(entry);
+        if let Some(reason) = obstacle {
+            self.unfit.add(&entry.key, reason, self.job);
+        }
+        obstacle.is_none()
     }
 
     fn entry(&mut self, entry: &Entry, value_type: Option<ValueType>) -> Result<(), Failure> {
@@ -296,8 +293,7 @@ impl Receiver for Source<'_> {
         Ok(())
     }
 
-    fn end_key(&mut self, entry: &Entry, is_whole: bool) {
-        self.last = Some(entry.key.clone());
+    fn end_key(&mut self, _: &Entry, is_whole: bool) {
         self.filter = None;
         self.keys += u64::from(is_whole);
 
