@@ -130,11 +130,11 @@ impl Transfer<'_> {
         for (Change { item, .. }, outcome) in &report.outcomes {
             let mut miss = |reason| self.missed.add(&job.route.old_key(&item.key), reason, job);
             match (outcome, on_conflict) {
-                (Outcome::Conflict { .. }, OnConflict::Fail) => {
+                (Outcome::Conflict, OnConflict::Fail) => {
                     return Err(survey::conflict(&item.key, &job.route));
                 }
-                (Outcome::Conflict { .. }, OnConflict::Skip) => self.skipped += 1,
-                (Outcome::Conflict { .. }, OnConflict::Overwrite) => {
+                (Outcome::Conflict, OnConflict::Skip) => self.skipped += 1,
+                (Outcome::Conflict, OnConflict::Overwrite) => {
                     miss("another client has written its new name in the meantime");
                 }
                 (Outcome::SourceChanged, _) => miss("other clients keep changing it"),

@@ -54,7 +54,7 @@ pub(super) async fn apply(
         let mut rest = Vec::new();
         for (change, outcome) in outcomes {
             match outcome {
-                Outcome::Conflict { .. } => return Ok(false),
+                Outcome::Conflict => return Ok(false),
                 Outcome::Failed | Outcome::Unsent => rest.push(change),
                 _ => {}
             }

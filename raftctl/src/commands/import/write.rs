@@ -114,10 +114,10 @@ impl<'a> Import<'a> {
 
         for (Change { item, .. }, outcome) in &report.outcomes {
             match outcome {
-                Outcome::Conflict { .. } if !rules.skips_conflicts => {
+                Outcome::Conflict if !rules.skips_conflicts => {
                     return Err(self.unit.exists(item));
                 }
-                Outcome::Conflict { .. } => self.skipped += 1,
+                Outcome::Conflict => self.skipped += 1,
                 Outcome::TooLarge(error) => {
                     self.skipped += 1;
                     let reason = Failure::from(error.clone()).cause();

@@ -63,7 +63,14 @@ impl Repeats {
         self.is_repeat = true;
         let key = excerpt(&item.key);
         let found = format!("line {line}: key {key} is also in line {earlier}");
-        match self.rule {
+
+        // Taking each element from the first or the last of two lists would mix them.
+        let rule = if item.list.is_some() {
+            Rule::Refuse
+        } else {
+            self.rule
+        };
+        match rule {
             Rule::KeepFirst => Ok(Some(format!("{found}; the first value counts"))),
             Rule::KeepLast => Ok(Some(format!("{found}; the last value counts"))),
             Rule::Refuse => Err(Failure::new(Exit::PRECONDITION, "exists", found).with_hint(

@@ -116,7 +116,7 @@ pub(crate) struct Rules {
 
 impl Rules {
     pub(super) fn stop_at(self, outcome: &Outcome) -> bool {
-        matches!(outcome, Outcome::Conflict { .. }) && !self.skips_conflicts
+        *outcome == Outcome::Conflict && !self.skips_conflicts
     }
 }
 
@@ -126,10 +126,8 @@ pub(crate) enum Outcome {
     Done,
     /// It is one part of a key, and another part has the outcome of that key.
     Part,
-    /// Its guard has failed. The key may happen to have the wanted value.
-    Conflict {
-        has_wanted_value: bool,
-    },
+    /// Its guard has failed.
+    Conflict,
     /// Another client has deleted the key that should move.
     SourceGone,
     /// Another client has kept the key from moving for a moment, so another attempt may succeed.

@@ -168,9 +168,7 @@ impl<C: Cluster> Writer<'_, C> {
             // The last transaction would find a conflict, too, but only after all parts were sent.
             if !is_last(item) && !self.guard_holds(change).await? {
                 self.enter(change, Stage::GivenUp);
-                return Ok(Attempt::Settled(Outcome::Conflict {
-                    has_wanted_value: false,
-                }));
+                return Ok(Attempt::Settled(Outcome::Conflict));
             }
             self.enter(change, Stage::Draft(Draft::new(&item.key)));
         }
@@ -282,9 +280,7 @@ impl<C: Cluster> Writer<'_, C> {
 
         let Some(reply) = reply else {
             self.enter(change, Stage::GivenUp);
-            return Ok(Attempt::Settled(Outcome::Conflict {
-                has_wanted_value: false,
-            }));
+            return Ok(Attempt::Settled(Outcome::Conflict));
         };
         self.unfinished = None;
         self.progress.created_namespace |= reply.namespace_created;

@@ -388,10 +388,7 @@ async fn a_conflict_stops_before_its_transaction() {
     let report = writer.write(changes(Way::Copy), Rules::default()).await;
 
     assert_eq!(
-        keys_with(&report, |outcome| matches!(
-            outcome,
-            Outcome::Conflict { .. }
-        )),
+        keys_with(&report, |outcome| matches!(outcome, Outcome::Conflict)),
         "e"
     );
     assert_eq!(

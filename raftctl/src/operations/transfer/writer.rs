@@ -241,10 +241,7 @@ impl<'a, C: Cluster> Writer<'a, C> {
             .iter()
             .map(|change| self.builder().get(&change.item.key));
         let conflict = |at: usize, found: Option<&Entry>| {
-            let change = &group[at];
-            let wanted = (change.action != Action::Delete).then_some(&change.item.value);
-            let has_wanted_value = found.map(|entry| &entry.value) == wanted;
-            (!change.guard.holds(found)).then_some(Outcome::Conflict { has_wanted_value })
+            (!group[at].guard.holds(found)).then_some(Outcome::Conflict)
         };
         let mut obstacles = self.read_each(targets.collect(), conflict).await?;
 
@@ -261,9 +258,7 @@ impl<'a, C: Cluster> Writer<'a, C> {
         if let ([only], [obstacle]) = (group, &mut obstacles[..]) {
             obstacle.get_or_insert(match only.source() {
                 Some(_) => Outcome::SourceChanged,
-                None => Outcome::Conflict {
-                    has_wanted_value: false,
-                },
+                None => Outcome::Conflict,
             });
         }
         Ok(obstacles)
