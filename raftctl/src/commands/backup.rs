@@ -250,7 +250,7 @@ async fn accept_loss(name: &str, invocation: &Invocation) -> Result<(), Failure>
             .map(|lost| Record::new().field("lost", lost)),
     )?;
     if let Some(last) = check.missing_last {
-        output.shortfall(hint![
+        output.warn(hint![
             format!("the last backup is gone, too: {last}; "),
             command(format!("backup run {name}")),
             " makes a new one"
@@ -280,11 +280,11 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         .gap_after
         .map(|revision| format!("a part of the log after revision {revision}"));
     for lost in last.iter().chain(&gap).chain(&check.losses) {
-        output.shortfall(format!("the storage lacks {lost}"));
+        output.warn(format!("the storage lacks {lost}"));
     }
 
     let periods = periods.unwrap_or_else(|error| {
-        output.shortfall(format!("the log was not listed: {error}"));
+        output.warn(format!("the log was not listed: {error}"));
         Vec::new()
     });
     // The names of the files show neither a foreign log nor a failing upload.
@@ -292,7 +292,7 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
     let log = log_of(&logs, name);
     if let Some(problem) = log.and_then(|log| log.problem.as_ref()) {
-        output.shortfall(Hint::of_member(problem));
+        output.warn(Hint::of_member(problem));
     }
     if files.is_empty() && log.is_some() && output.format() == Format::Table {
         output.note(hint![
@@ -459,7 +459,7 @@ async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result
     let Some(keep_log) = args.keep_log else {
         change(client, name, ScheduleChange::Set(args.settings())).await?;
         if had_log {
-            output.shortfall(format!(
+            output.warn(format!(
                 "{name} no longer keeps the log; to continue it, set the schedule again with --keep-log"
             ));
         }
@@ -471,11 +471,11 @@ async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result
     if had_log {
         return Ok(());
     }
-    output.remark("these backups and their log keep deleted values, including secrets");
+    output.note("these backups and their log keep deleted values, including secrets");
     // The user may lack the right to see them.
     let caches = client.describe_caches(Consistency::default()).await;
     if let Some((cache, _)) = caches.unwrap_or_default().pop_first() {
-        output.caution(format!(
+        output.note(format!(
             "the log also has every write to a cache such as {cache}; 1,000 small writes per second take about 29 GB a day"
         ));
     }

@@ -184,7 +184,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             {
                 let advice = "a filter cannot be changed, so use another key";
                 differences(&found, &filter).refuse("the filter", advice)?;
-                output.remark("the filter already exists; nothing was changed");
+                output.note("the filter already exists; nothing was changed");
                 return Ok(());
             }
 

@@ -104,7 +104,7 @@ fn explain_no_match(args: &Args, output: &Output) {
         typo::note_pattern(&args.namespace, typed, output);
     }
     if let Some(key) = args.keys.iter().find(|key| folder::is_named_like(key)) {
-        output.shortfall(format!(
+        output.warn(format!(
             "there is no key {}; to delete the keys that begin with it, use{} instead",
             quote(key),
             option("prefix", key)

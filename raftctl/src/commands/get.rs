@@ -202,7 +202,7 @@ impl Lookup<'_> {
 
         // The default would hide a mistake, so point out a missing namespace, and a key that is a folder.
         if let Err(no_namespace) = reply {
-            output.remark(format!("{no_namespace}; using the default"));
+            output.note(format!("{no_namespace}; using the default"));
         }
         folder::check(&at.namespace, &at.key, &self.client, output).await;
 

@@ -84,7 +84,7 @@ fn tolerate(
 ) -> Result<(), Failure> {
     match result {
         Err(failure) if is_harmless(&failure) => {
-            output.remark(format!("{}; nothing was changed", failure.cause()));
+            output.note(format!("{}; nothing was changed", failure.cause()));
             Ok(())
         }
         result => result,

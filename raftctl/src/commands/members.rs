@@ -7,7 +7,10 @@
 //! 3. [`Changes::send`] sends the request to the leader.
 //! 4. [`Changes::finish`] waits until the membership shows the result, and prints it.
 
-use std::time::{Duration, Instant};
+use std::{
+    cell::OnceCell,
+    time::{Duration, Instant},
+};
 
 use common::{
     Client, Error,
@@ -312,14 +315,19 @@ impl Changes<'_> {
             learner,
             replaces,
         };
+        let name = OnceCell::new();
         let added = self.send(async |client| {
             let member = client.add_member(request.clone()).await?;
-            if let Some(message) = node.other_name(&member.name) {
-                output::warning(&message);
-            }
+            name.get_or_init(|| member.name.clone());
             Ok(member)
         });
         let id = added.await?;
+
+        // If only the leader reaches the node, its name is not known earlier.
+        if let Some(message) = name.get().and_then(|name| node.other_name(name)) {
+            let hint = format!("it has joined; `raftctl members remove id:{id}` removes it");
+            return Err(Failure::new(Exit::ERROR, "other_member", message).with_hint(hint));
+        }
 
         // The change is complete when the old member is gone, and the new one has its final role.
         let is_done = |cluster: &Survey| {

@@ -16,7 +16,7 @@ use crate::output::{
 /// Notes the lifetimes and the collections that the puts of a write have replaced.
 pub(super) fn print_losses(report: &WriteReport, invocation: &Invocation) {
     for (name, loss) in &report.losses {
-        invocation.output.remark(match loss {
+        invocation.output.note(match loss {
             Loss::Lifetime { before, after } => {
                 lost_lifetime(name, *before, *after, invocation.program())
             }

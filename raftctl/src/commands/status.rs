@@ -164,7 +164,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
 
                     // Only the table that stays in place has a header for this note.
                     if !in_place {
-                        output.remark(note);
+                        output.note(note);
                     }
                 }
 

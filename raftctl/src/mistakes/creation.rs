@@ -104,6 +104,6 @@ pub(crate) async fn empty_state(
     }
     let creation = Creation::after(error, client).await?;
     let empty = creation.empty?;
-    output.remark(format!("{}, so it counts as empty", creation.describe()));
+    output.note(format!("{}, so it counts as empty", creation.describe()));
     Some(Moment::Revision(empty))
 }

@@ -143,8 +143,8 @@ pub(crate) async fn note(
         && let Some(hint) = hint(namespace, key, takes, client).await
     {
         match is_mistake {
-            true => output.shortfall(hint),
-            false => output.remark(hint),
+            true => output.warn(hint),
+            false => output.note(hint),
         }
     }
 }
@@ -155,7 +155,7 @@ pub(crate) async fn check(namespace: &str, key: &Bytes, client: &Client, output:
         && !output.is_quiet()
         && let Some(hint) = hint(namespace, key, Takes::Key, client).await
     {
-        output.remark(hint);
+        output.note(hint);
     }
 }
 

@@ -261,29 +261,15 @@ impl Output {
         }
     }
 
-    /// Prints a note on stderr.
+    /// Prints a fact or the way back on stderr, unless `--quiet` hides it. In JSON, it is an object.
     pub(crate) fn note(&self, text: impl Into<Hint>) {
-        if !self.quiet {
-            to_stderr(&self.line("note:", &text.into()));
-        }
-    }
-
-    /// Prints a note about a change on stderr. In JSON, it is an object.
-    pub(crate) fn remark(&self, text: impl Into<Hint>) {
         if !self.quiet {
             self.labeled("note", &text.into());
         }
     }
 
-    /// Prints a warning about a change on stderr. In JSON, it is an object. `--quiet` hides it.
-    pub(crate) fn caution(&self, text: impl Into<Hint>) {
-        if !self.quiet {
-            self.shortfall(text);
-        }
-    }
-
-    /// Warns that a command succeeds without doing all that was requested, even with `--quiet`.
-    pub(crate) fn shortfall(&self, text: impl Into<Hint>) {
+    /// Prints a warning on stderr, even with `--quiet`. In JSON, it is an object.
+    pub(crate) fn warn(&self, text: impl Into<Hint>) {
         self.labeled("warning", &text.into());
     }
 
@@ -369,7 +355,7 @@ impl Output {
     }
 }
 
-/// Prints a warning on stderr, even with `--quiet`.
+/// Prints a warning like [`Output::warn`], but always as text, for code that has no [`Output`].
 pub(crate) fn warning(text: &str) {
     to_stderr(&format!("warning: {}\n", escape_for_terminal(text)));
 }

@@ -83,7 +83,7 @@ struct Running<'a> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         let name = self.name;
-        self.output.remark(match self.revision {
+        self.output.note(match self.revision {
             _ if self.has_ended => return,
             Some(revision) => {
                 format!("interrupted, but the cluster finishes the {name} as revision {revision}")
@@ -107,7 +107,7 @@ pub(crate) async fn outlast<T>(
         match request().await {
             Err(Error::Locked { revision }) => {
                 if noted.replace(revision) != Some(revision) {
-                    output.remark(format!(
+                    output.note(format!(
                         "waiting for the large delete or undo of revision {revision}"
                     ));
                 }

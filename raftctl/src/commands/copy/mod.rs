@@ -228,7 +228,7 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
 
         // Nothing was overwritten, so the way back needs no history.
         std::mem::swap(&mut job.route.from, &mut job.route.to);
-        output.remark(format!("to revert this: {}", job.route.command(&command)));
+        output.note(format!("to revert this: {}", job.route.command(&command)));
         return Ok(());
     }
 

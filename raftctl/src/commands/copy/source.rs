@@ -71,7 +71,7 @@ impl Left {
             return self.require_none().map_err(|error| error.with_hint(hint));
         }
         for line in self.reasons.lines() {
-            job.bar.suspend(|| job.output().caution(line));
+            job.bar.suspend(|| job.output().warn(line));
         }
         Ok(())
     }

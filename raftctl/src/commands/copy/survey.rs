@@ -198,9 +198,8 @@ impl Survey {
             grouped(self.existing)
         ));
         if rule == OnConflict::Fail && self.existing > 0 {
-            output.shortfall(
-                "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip",
-            );
+            output
+                .warn("some keys exist, so it needs --on-conflict overwrite or --on-conflict skip");
         }
     }
 }

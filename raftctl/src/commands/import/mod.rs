@@ -348,10 +348,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     output.flush()?;
     if progress.deleted > 0 && !args.replace {
         let keys = counted(progress.deleted, "old key");
-        output.remark(format!("deleted {keys} in the place of the imported lists"));
+        output.note(format!("deleted {keys} in the place of the imported lists"));
     }
     if let Some(count) = evictions.count().await {
-        output.shortfall(cluster::evictions(&args.namespace, count));
+        output.warn(cluster::evictions(&args.namespace, count));
     }
     if let Some(offer) = offer.await {
         offer.print(output);

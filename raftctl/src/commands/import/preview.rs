@@ -44,9 +44,7 @@ pub(super) async fn run(
     output.note(format!("nothing was written: the import would {effect}"));
 
     if args.on_conflict == OnConflict::Fail && changed + counts.deleted + kept > 0 {
-        output.shortfall(
-            "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip",
-        );
+        output.warn("some keys exist, so it needs --on-conflict overwrite or --on-conflict skip");
     }
     Ok(())
 }

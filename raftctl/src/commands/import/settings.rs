@@ -103,7 +103,7 @@ async fn exists(
 
     // Only Redis clients can read this setting.
     if let Some(events) = settings.notify_keyspace_events {
-        invocation.output.remark(format!(
+        invocation.output.note(format!(
             "namespace {name:?} keeps its notify-keyspace-events; the export has {events}"
         ));
     }
@@ -143,14 +143,14 @@ impl Created {
 
         // Report the settings, and warn if the imported keys do not fit them.
         let space = client.describe_settings(name, Default::default()).await?;
-        output.remark(format!("namespace {name:?} has {}", listed(&self.settings)));
+        output.note(format!("namespace {name:?} has {}", listed(&self.settings)));
         if is_over_limits(&space) {
-            output.shortfall(format!(
+            output.warn(format!(
                 "{name} exceeds its limits: only deletes are accepted"
             ));
         }
         if let Some(cache) = space.cache.filter(|cache| cache.evicted > 0) {
-            output.shortfall(cluster::evictions(name, cache.evicted));
+            output.warn(cluster::evictions(name, cache.evicted));
         }
         Ok(())
     }
@@ -161,12 +161,12 @@ impl Created {
         let options = compare::differences(&self.space, &self.settings.creation(name)).options;
         if !options.is_empty() {
             let set = format!("{} ns set {}{options}", invocation.program(), word(name));
-            output.shortfall(format!(
+            output.warn(format!(
                 "namespace {name:?} lacks its quotas; after the last key, set them: {set}"
             ));
         }
         if let Some(events) = self.settings.notify_keyspace_events {
-            output.shortfall(format!(
+            output.warn(format!(
                 "namespace {name:?} may lack its notify-keyspace-events {events}"
             ));
         }

@@ -89,7 +89,7 @@ pub(super) async fn create(
             invocation.program(),
             word(name)
         );
-        output.remark(format!(
+        output.note(format!(
             "a namespace with a default TTL keeps no history, so its changes cannot be undone; to keep one: {set}"
         ));
     }
@@ -145,11 +145,11 @@ fn print_preview(
     output.flush()?;
     if is_over_limits(after) {
         let name = change.name();
-        output.remark(format!(
+        output.note(format!(
             "{name} would exceed its limits, and accept only deletes"
         ));
     }
-    output.remark("this was a dry run; nothing was changed");
+    output.note("this was a dry run; nothing was changed");
     Ok(())
 }
 

@@ -63,7 +63,7 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
         };
 
         if let Some(command) = cover.way_back(name, revision, invocation.program()) {
-            output.remark(match cover.is_found() {
+            output.note(match cover.is_found() {
                 true => format!("to bring it back: {command}"),
                 false => format!("to bring it back, try: {command}"),
             });
@@ -95,7 +95,7 @@ async fn confirm(
     });
     if prompt.is_interactive() {
         tell(&cover, name, None, invocation);
-        by_prefix.iter().for_each(|text| output.remark(text));
+        by_prefix.iter().for_each(|text| output.note(text));
     }
     match prompt.confirm_by_name(effect, name).await {
         // A script reads stderr as one error.
@@ -115,7 +115,7 @@ fn tell(cover: &Cover, name: &str, deleted: Option<Revision>, invocation: &Invoc
     match cover {
         // A script that runs at a cluster without schedules would get this warning each time.
         Cover::NoSchedule if !invocation.prompt.is_interactive() => {}
-        Cover::Found(_, _, Some(_)) => output.remark(&text),
-        _ => output.caution(&text),
+        Cover::Found(_, _, Some(_)) => output.note(&text),
+        _ => output.warn(&text),
     }
 }

@@ -205,14 +205,14 @@ impl Undo<'_> {
                 .await?;
             return Ok(Some(plan.preview));
         }
-        output.remark("this was a dry run; nothing was changed");
+        output.note("this was a dry run; nothing was changed");
         if self.is_rollback() && changed(effects) > 0 {
             let options = format!(
                 "--to {} --unless-changed-since {}",
                 effects.undone, effects.revision
             );
             let command = self.scope.command(invocation.program(), "undo", &options);
-            output.remark(format!("to do exactly this: {command}"));
+            output.note(format!("to do exactly this: {command}"));
         }
         self.offer_flush(&plan.preview, client, invocation).await;
         Ok(None)
@@ -301,7 +301,7 @@ impl Undo<'_> {
             if shown.is_none() && !has_missed {
                 notes::moves(namespace, &notes, "moved")
                     .iter()
-                    .for_each(|line| output.remark(line));
+                    .for_each(|line| output.note(line));
             }
             if reply.skipped != shown.map_or(0, |preview| preview.effects.skipped) {
                 notes::warn_of_skips(namespace, reply, &notes);

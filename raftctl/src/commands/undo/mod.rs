@@ -310,7 +310,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .report(&reply, previewed.as_ref(), &client, invocation)
         .await?;
     if let Some(count) = evictions.count().await {
-        output.shortfall(cluster::evictions(&args.namespace, count));
+        output.warn(cluster::evictions(&args.namespace, count));
     }
 
     // Offer the next steps.

@@ -129,7 +129,7 @@ impl Undo<'_> {
         }
 
         for remark in remarks {
-            invocation.output.remark(remark);
+            invocation.output.note(remark);
         }
     }
 
@@ -163,7 +163,7 @@ impl Undo<'_> {
         {
             let options = format!("--revision {deleted} --merge");
             let command = all.command(invocation.program(), "undo", &options);
-            invocation.output.remark(format!(
+            invocation.output.note(format!(
                 "revision {deleted} has deleted other keys, too; to bring them back: {command}"
             ));
         }

@@ -34,8 +34,9 @@ impl Offer {
     pub(crate) fn print(&self, output: &Output) {
         // A namespace without a history is the user's choice, and no reason for a warning.
         match self {
-            Self::Undo(_) | Self::NoHistory => output.remark(self.text()),
-            Self::Warning(_) => output.caution(self.text()),
+            Self::Undo(_) | Self::NoHistory => output.note(self.text()),
+            Self::Warning(_) if output.is_quiet() => {}
+            Self::Warning(_) => output.warn(self.text()),
         }
     }
 }

@@ -100,7 +100,7 @@ impl Reader {
     /// Tells the user if types are missing.
     pub(crate) fn remark_if_late(&self, output: &Output) {
         if self.is_late {
-            output.remark("some types are not shown, because reading them takes too long; select fewer changes to see them");
+            output.note("some types are not shown, because reading them takes too long; select fewer changes to see them");
         }
     }
 

@@ -85,7 +85,7 @@ impl<'a> Keys<'a> {
     pub(super) fn warn(self) {
         self.warnings
             .lines()
-            .for_each(|line| self.output.shortfall(&line));
+            .for_each(|line| self.output.warn(&line));
     }
 
     fn end_of(&self, entry: &Entry) -> Option<Instant> {
