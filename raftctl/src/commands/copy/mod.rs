@@ -42,8 +42,8 @@ Copies a key, the keys with a prefix, or all keys of a namespace, as they were a
 copies keep their types, TTLs, elements and consumer groups, but no lease. A missing TO_NS is created \
 with the default settings.
 
-All keys are checked before the first write. If a new name exists, or the destination cannot hold a \
-key, nothing is written and the exit code is 4. --on-conflict and --skip-unfit change that.
+All keys are checked before the first write. Nothing is written if a new name exists (exit code 4), or \
+if the destination cannot hold a key. --on-conflict and --skip-unfit change that.
 
 If the cluster stops answering, raftctl retries for 5 minutes, or for --timeout. The command that \
 reverts the copy is printed on stderr, also after an error.
@@ -54,9 +54,8 @@ pub(crate) const MOVE_DETAILS: &str = "\
 Moves or renames a key, the keys with a prefix, or all keys of a namespace. The keys keep their types, \
 TTLs, elements and consumer groups. A missing TO_NS is created with the default settings.
 
-All keys are checked before the first write. If a new name exists, a key has a lease, or the \
-destination cannot hold a key, nothing is written and the exit code is 4. --on-conflict and \
---skip-unfit change that.
+All keys are checked before the first write. Nothing is written if a new name exists or a key has a \
+lease (exit code 4), or if the destination cannot hold a key. --on-conflict and --skip-unfit change that.
 
 Each key moves in one transaction, so no write of another client is lost. A key stays if another \
 client creates it or writes its new name during the move. The error names it, and the exit code is 4.
@@ -279,7 +278,7 @@ async fn move_at_once(job: &Job<'_>) -> Result<Option<Progress>, Failure> {
 
     let results = match job.patiently(job.client.write(run)).await {
         Ok(reply) => reply.results,
-        Err(Error::Invalid { .. }) => None,
+        Err(Error::Invalid { .. } | Error::Rejected(_) | Error::TooLarge { .. }) => None,
         Err(error @ Error::Forbidden { .. }) => return Err(job.forbidden(error).await),
         Err(error) => return Err(error.into()),
     };

@@ -72,7 +72,7 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
         on_conflict: job.args.on_conflict,
         replace: false,
         dry_run: job.args.dry_run,
-        skips_too_large: false,
+        skips_too_large: job.args.skip_unfit,
         allows_eviction: false,
         splits_binary: false,
     };

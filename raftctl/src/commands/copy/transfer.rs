@@ -35,6 +35,8 @@ struct Transfer<'a> {
     writer: Writer<'a>,
     /// The number of keys that the user has asked to skip.
     skipped: u64,
+    /// The keys that the destination has refused for their size.
+    too_large: Left,
     /// The keys that other clients have kept from moving. No option excuses them.
     missed: Left,
 }
@@ -47,6 +49,7 @@ pub(super) async fn run(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         survey,
         writer: Writer::new(job.client, job.destination()),
         skipped: 0,
+        too_large: Left::default(),
         missed: Left::default(),
     };
 
@@ -100,8 +103,10 @@ impl Transfer<'_> {
             Ok(())
         };
         let unfit = source::read(job, job.is_move(), take).await?;
-        self.skipped += unfit.count();
-        unfit.excuse(job)?;
+        for left in [unfit, std::mem::take(&mut self.too_large)] {
+            self.skipped += left.count();
+            left.excuse(job)?;
+        }
 
         // A move leaves its source empty, so a key that was created there in the meantime is left behind.
         if job.is_move() && job.route.is_prefix {
@@ -122,6 +127,7 @@ impl Transfer<'_> {
         let (job, on_conflict) = (self.job, self.job.args.on_conflict);
         let rules = Rules {
             skips_conflicts: on_conflict != OnConflict::Fail,
+            skips_too_large: job.args.skip_unfit,
             ..Rules::default()
         };
         let changes = Vec::from_iter(batch.into_iter().map(|item| self.change(item)));
@@ -138,6 +144,11 @@ impl Transfer<'_> {
                     miss("another client has written its new name in the meantime");
                 }
                 (Outcome::SourceChanged, _) => miss("other clients keep changing it"),
+                (Outcome::TooLarge(_), _) => {
+                    let key = job.route.old_key(&item.key);
+                    self.too_large
+                        .add(&key, "it is too large for the destination", job);
+                }
                 _ => {}
             }
         }
