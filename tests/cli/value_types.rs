@@ -114,7 +114,7 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
         .await
         .to_string();
     raftctl
-        .run(&["-q", "put", "default", "k", "false"])
+        .run(&["-q", "put", "default", "k", "false", "--type", "text"])
         .prints("");
     let diff = raftctl.run(&["diff", "default", "--from", &typed]);
     assert!(diff.text().contains("only the type"), "{diff:?}");
