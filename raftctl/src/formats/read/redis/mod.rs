@@ -85,13 +85,28 @@ struct Reader<'a, 's> {
 }
 
 impl Reader<'_, '_> {
+    /// Fails at a key whose name or type cannot arrive. This reads no values, so it is quick.
+    fn check_types(&mut self) -> Result<(), Stop> {
+        let mut cursor = Some(0);
+        while let Some(keys) = next_keys(&mut self.redis, &mut cursor)? {
+            for (key, kind) in keys.iter().zip(types(&mut self.redis, &keys)?) {
+                if let Some(reason) = misfit(key, &kind) {
+                    self.sink.skip(key, &reason)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn scan(&mut self) -> Result<(), Stop> {
+        // Keys are written as they arrive, so look for a reason to refuse before the first one.
+        if !self.sink.target.skips_unfit {
+            self.check_types()?;
+        }
+
         // A scan may return a key twice.
-        let (mut cursor, mut seen) = (0, Seen::default());
-        loop {
-            let mut scan = cmd("SCAN");
-            scan.arg(cursor).arg("COUNT").arg(PAGE);
-            let (next, mut keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.redis)?;
+        let (mut cursor, mut seen) = (Some(0), Seen::default());
+        while let Some(mut keys) = next_keys(&mut self.redis, &mut cursor)? {
             keys.retain(|key| seen.replace(key, 0).is_none());
             let fetched = fetch(&mut self.redis, &keys, &self.eviction)?;
             let read_at = Instant::now();
@@ -105,19 +120,13 @@ impl Reader<'_, '_> {
                 field_ttls::find(&mut self.redis, hashes.filter(|_| self.has_field_ttls))?;
 
             for (key, fetched) in keys.into_iter().zip(fetched) {
-                if key.is_empty() {
-                    self.sink.skip(&key, "a key needs a name")?;
-                } else if expiring.contains(&key) {
-                    self.sink.skip(&key, FIELD_TTLS)?;
-                } else {
-                    self.key(key, fetched, read_at)?;
+                match expiring.contains(&key) {
+                    true => self.sink.skip(&key, FIELD_TTLS)?,
+                    false => self.key(key, fetched, read_at)?,
                 }
             }
-            cursor = next;
-            if cursor == 0 {
-                return Ok(());
-            }
         }
+        Ok(())
     }
 
     fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched, read_at: Instant) -> Result<(), Stop> {
@@ -134,10 +143,7 @@ impl Reader<'_, '_> {
             Content::Short(CollectionKind::Hash, fields) => self.hash(item, fields),
             Content::Short(kind, elements) => self.whole(item, kind, elements),
             Content::Collection(kind) => self.collection(item, kind),
-            Content::Foreign(kind) => {
-                let reason = format!("raftnode lacks its type, {}", excerpt(kind));
-                Ok(self.sink.skip(&item.key, &reason)?)
-            }
+            Content::Unfit(reason) => Ok(self.sink.skip(&item.key, &reason)?),
             Content::Gone => {
                 self.sink.skip_gone(&item.key);
                 Ok(())
@@ -271,14 +277,45 @@ enum Content {
     Short(CollectionKind, Vec<Element>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
-    /// The name of a type that a module has added.
-    Foreign(String),
+    /// The reason why it cannot arrive.
+    Unfit(String),
     /// The key has expired or was deleted since the scan found it.
     Gone,
 }
 
 /// The content of a key, and the reply to `PTTL`.
 type Fetched = (Content, i64);
+
+/// Returns the next keys of a scan. The cursor is `None` at its end.
+fn next_keys(
+    redis: &mut Connection,
+    cursor: &mut Option<u64>,
+) -> RedisResult<Option<Vec<Vec<u8>>>> {
+    let Some(at) = *cursor else { return Ok(None) };
+    let (next, keys): (u64, Vec<Vec<u8>>) = cmd("SCAN").arg((at, "COUNT", PAGE)).query(redis)?;
+    *cursor = (next != 0).then_some(next);
+    Ok(Some(keys))
+}
+
+fn types(redis: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<String>> {
+    if keys.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut types = pipe();
+    for key in keys {
+        types.cmd("TYPE").arg(key);
+    }
+    types.query(redis)
+}
+
+/// Returns why a key of this type cannot arrive, if it cannot.
+fn misfit(key: &[u8], kind: &str) -> Option<String> {
+    if key.is_empty() {
+        return Some("a key needs a name".to_owned());
+    }
+    let is_known = matches!(kind, "string" | "none") || CollectionKind::from_name(kind).is_some();
+    (!is_known).then(|| format!("raftnode lacks its type, {}", excerpt(kind)))
+}
 
 fn fetch(
     connection: &mut Connection,
@@ -288,11 +325,7 @@ fn fetch(
     if keys.is_empty() {
         return Ok(Vec::new());
     }
-    let mut types = pipe();
-    for key in keys {
-        types.cmd("TYPE").arg(key);
-    }
-    let types: Vec<String> = types.query(connection)?;
+    let types = types(connection, keys)?;
 
     let mut fetched = Vec::new();
     for portion in eviction.portions(connection, keys, &types)? {
@@ -326,20 +359,18 @@ fn fetch_contents(
 
     // A collection that is incomplete in its reply becomes `Content::Collection`, and is read in pages later.
     let mut fetched = Vec::new();
-    for kind in types {
+    for (key, kind) in keys.iter().zip(types) {
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl: i64 = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
-        let value = match (kind.as_str(), reply) {
+        let value = match (misfit(key, kind), CollectionKind::from_name(kind), reply) {
             _ if ttl == 0 || ttl < -1 => Content::Gone,
-            ("string", Value::BulkString(value)) => Content::String(value),
-            ("string" | "none", _) => Content::Gone,
-            (_, reply) => match CollectionKind::from_name(kind) {
-                Some(kind) => match whole_short(reply, kind) {
-                    Some(elements) => Content::Short(kind, elements),
-                    None => Content::Collection(kind),
-                },
-                None => Content::Foreign(kind.clone()),
+            (Some(reason), ..) => Content::Unfit(reason),
+            (_, _, Value::BulkString(value)) if kind == "string" => Content::String(value),
+            (_, Some(kind), reply) => match whole_short(reply, kind) {
+                Some(elements) => Content::Short(kind, elements),
+                None => Content::Collection(kind),
             },
+            _ => Content::Gone,
         };
         fetched.push((value, ttl));
     }

@@ -63,6 +63,19 @@ pub(super) fn check_the_rest(
         sink.warn(rest);
     }
 
+    // The scan would find such a hash only after it has passed on other keys.
+    let keyspace = fields.get(&format!("db{}", server.database()));
+    let expiring = keyspace.and_then(|counts| {
+        counts
+            .split(',')
+            .find_map(|count| count.strip_prefix("subexpiry="))
+    });
+    if let Some(count) = expiring.filter(|count| *count != "0") {
+        let loss =
+            format!("raftnode has no TTLs for fields, so it cannot import {count} of the hashes");
+        sink.leave_behind("subexpiry", loss)?;
+    }
+
     // A server before version 7 has no functions.
     let libraries: Vec<Fields> = cmd("FUNCTION").arg("LIST").query(redis).unwrap_or_default();
     for mut library in libraries {
