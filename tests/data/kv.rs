@@ -346,10 +346,10 @@ async fn many_large_values_come_from_one_state() {
     let client = cluster.client().await;
     let space = client.namespace("default");
 
-    // No reply has room for both values.
+    // The value between the two keys fills a reply of its own.
+    space.put("large", vec![0; 1 << 20]).await.expect("put");
     let write_both = async |round: u8| {
-        let put =
-            |key: &'static str| Operation::Put(Put::new("default", key, vec![round; 520 << 10]));
+        let put = |key: &'static str| Operation::Put(Put::new("default", key, vec![round]));
         client
             .txn()
             .then(put("a"))
@@ -366,9 +366,9 @@ async fn many_large_values_come_from_one_state() {
     };
     let reading = async {
         loop {
-            let entries = space.get_many(["a", "b"]).await.expect("entries");
+            let entries = space.get_many(["a", "large", "b"]).await.expect("entries");
             let rounds = Vec::from_iter(entries.iter().flatten().map(|entry| entry.value[0]));
-            assert_eq!(rounds[0], rounds[1]);
+            assert_eq!(rounds[0], rounds[2]);
             if rounds[0] == 20 {
                 return;
             }

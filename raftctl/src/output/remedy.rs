@@ -33,7 +33,8 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
             "--initial starts with the current keys, --from-rev {oldest} with the oldest change that is kept"
         )
         .into(),
-        Error::BackupNotFound | Error::ViewNotFound => "run the command again".into(),
+        Error::BackupNotFound => "run the command again".into(),
+        Error::ViewNotFound => "run the command again, from its first page".into(),
         Error::ReadOnly { .. } => hint![
             "delete keys, or add disk space or memory, and writes resume; ",
             command("status"),
