@@ -46,8 +46,9 @@ fn lost_lifetime(name: &KeyName, before: Lifetime, after: Lifetime, program: &st
     };
 
     let touch = subcommand("touch", &[name.namespace.as_bytes(), &name.key], &options);
+    let remedy = format!("{program} {touch}");
     format!(
-        "key {} has lost {lost}, and {effect} (a put keeps it with --keep-ttl); to restore it: {program} {touch}",
+        "key {} has lost {lost}, and {effect} (a put keeps it with --keep-ttl); to restore it: {remedy}",
         quote(&name.key)
     )
 }
