@@ -327,7 +327,11 @@ impl Cli {
 
         let lenient = |command: clap::Command| {
             let allow = |command: clap::Command| {
-                command.mut_arg("value", |value| value.allow_hyphen_values(true))
+                // `mut_arg` would move the value behind the command of `elect`.
+                command.mut_args(|argument| match argument.get_id() == "value" {
+                    true => argument.allow_hyphen_values(true),
+                    false => argument,
+                })
             };
             command
                 .mut_subcommand("put", allow)
