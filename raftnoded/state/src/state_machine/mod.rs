@@ -95,7 +95,7 @@ pub use apply::upkeep::{
 pub use commands::access::{
     Account, access_list, access_revision, account, etcd_tokens, has_token, user_databases,
 };
-pub use commands::cluster::cluster_settings;
+
 pub use commands::collections::{
     group::read::{backlog, read_groups},
     hash::has_large_hashes,
@@ -131,8 +131,8 @@ pub use derived::notifications::notified;
 pub use derived::queues::first_place;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::globals::{
-    OpenError, SUPPORTED_LEVEL, allows_value_files, applied, clock, count_leases_and_sessions,
-    date, initialize, level, membership, predates_histories, revision,
+    OpenError, SUPPORTED_LEVEL, allows_value_files, applied, clock, cluster_settings,
+    count_leases_and_sessions, date, initialize, level, membership, predates_histories, revision,
 };
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};

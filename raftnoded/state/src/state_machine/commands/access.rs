@@ -19,8 +19,8 @@ use common::{
 };
 use raftnoded_base::engine::{EngineError, Reader};
 
-use super::cluster::cluster_settings;
 use crate::state_machine::layout::feature::Feature;
+use crate::state_machine::layout::globals::cluster_settings;
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
 use crate::state_machine::layout::time;

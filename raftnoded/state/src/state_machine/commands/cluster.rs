@@ -3,17 +3,12 @@
 //! The leader puts the limits that `apply` needs into each log entry. The settings decide which requests are allowed, as
 //! rights do. So a change is a new [access revision](super::access), which tells members to read them again.
 
-use common::types::{ClusterSettings, SetClusterSettings};
-use raftnoded_base::engine::{EngineError, Reader};
+use common::types::SetClusterSettings;
+use raftnoded_base::engine::EngineError;
 
 use super::access;
-use crate::state_machine::layout::{keys::Key, record};
+use crate::state_machine::layout::{globals::cluster_settings, keys::Key, record};
 use crate::state_machine::store::Store;
-
-/// Returns the settings that have been set.
-pub fn cluster_settings(reader: &dyn Reader) -> Result<ClusterSettings, EngineError> {
-    Ok(record::find(reader, Key::Settings)?.unwrap_or_default())
-}
 
 pub(crate) fn set(store: &mut Store<'_>, set: &SetClusterSettings) -> Result<(), EngineError> {
     let (old, given) = (cluster_settings(&store.batch)?, set.settings.clone());

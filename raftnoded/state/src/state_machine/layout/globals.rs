@@ -2,7 +2,7 @@
 
 use common::{
     snapshot::{LAYOUT_VERSION, Position},
-    types::FeatureLevel,
+    types::{ClusterSettings, FeatureLevel},
 };
 use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
 use raftnoded_base::process::failure::{DATA, Failure};
@@ -15,7 +15,7 @@ use super::{
     time::Epoch,
 };
 
-/// The highest level of this program. It differs from level 5 only by barring the programs of 0.6.
+/// The highest level of this program.
 pub const SUPPORTED_LEVEL: FeatureLevel = 6;
 
 impl From<OpenError> for Failure {
@@ -108,4 +108,9 @@ pub fn allows_value_files(lookup: &dyn Fn(&[u8]) -> Option<Slice>) -> bool {
     let stored = lookup(&Key::Level.encode());
     let level = stored.and_then(|stored| record::decode(Key::Level, &stored).ok());
     level.is_some_and(|level| Feature::ValueFiles.at_level(level))
+}
+
+/// Returns the settings of the cluster that have been set.
+pub fn cluster_settings(reader: &dyn Reader) -> Result<ClusterSettings, EngineError> {
+    Ok(record::find(reader, Key::Settings)?.unwrap_or_default())
 }
