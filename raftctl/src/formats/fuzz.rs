@@ -80,7 +80,7 @@ fn export() {
 const FILES: [(Format, &str); 12] = [
     (
         Format::Env,
-        "# c\nexport A='O\\'B'\nB=\"x\\n$Y\" # c\nC='a'\\''b'\r\nA=1\n",
+        "# c\nexport A='O\\'B'\nB=\"x\\n\\$Y\" # c\nC='a'\\''b'\r\nA=1\n",
     ),
     (Format::Docker, "# c\n A=\"x\" \r\nB=\n"),
     (Format::Systemd, "; c\nA='x' \"y\\\"\"z\\\n 1\nB = 2\n"),
@@ -88,10 +88,7 @@ const FILES: [(Format, &str); 12] = [
         Format::Properties,
         "! c\na\\ b : \\u00fc\\ud83d\\ude00\\\n  x\n#---\nc\r",
     ),
-    (
-        Format::Ini,
-        "; c\na=1\n[s] ; c\nb: x\n[DEFAULT]\nc = ${a}\n",
-    ),
+    (Format::Ini, "; c\na=1\n[s] ; c\nb: x\n[DEFAULT]\nc = $a\n"),
     (Format::IniPython, "[s]\na = \"x\"\n\n  y ; z\nb: 1\n"),
     (
         Format::IniPhp,
