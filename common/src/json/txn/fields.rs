@@ -282,6 +282,6 @@ mod tests {
         assert_eq!(read(r#""/w==""#), Ok(Base64(Bytes::from_static(b"\xff"))));
         assert!(read::<Base64>(r#""/w""#).unwrap_err().contains("base64"));
         assert_eq!(read(r#""30s""#), Ok(Ttl(Duration::from_secs(30))));
-        assert!(read::<Ttl>(r#""30""#).unwrap_err().contains("500ms"));
+        assert!(read::<Ttl>(r#""soon""#).unwrap_err().contains("500ms"));
     }
 }
