@@ -11,6 +11,7 @@ mod bloom;
 mod collection;
 mod diff;
 mod entry;
+mod error;
 pub mod export;
 mod fields;
 mod group;
@@ -37,6 +38,8 @@ pub use bloom::Bloom;
 pub use collection::{Collection, Element};
 pub use diff::{DiffEntry, Difference};
 pub use entry::{Entry, EntryState, Staleness};
+#[doc(hidden)]
+pub use error::cause;
 #[doc(hidden)]
 pub use fields::Fields;
 pub use history::{

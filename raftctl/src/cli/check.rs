@@ -5,10 +5,11 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::{
-    Arg, ArgMatches, Command, CommandFactory, Error, error::ErrorKind, parser::ValueSource,
+    Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, error::ErrorKind,
+    parser::ValueSource,
 };
 
-use super::Cli;
+use super::{Cli, words::Words};
 
 /// A command or subcommand of the line, and the options that stand directly after its name.
 type Level<'a> = (&'a Command, &'a ArgMatches);
@@ -31,6 +32,22 @@ pub(super) fn line(arguments: &[OsString], adjust: fn(Command) -> Command) -> Re
     levels
         .iter()
         .try_for_each(|(command, _)| check_values(command, arguments))
+}
+
+/// Replaces the help with a usage error if it comes from a word such as `-host`, or from a `-h` among arguments.
+///
+/// Help has the exit code 0, so a script would believe that the command has done its work.
+pub(super) fn help(arguments: &[OsString], error: Error) -> Error {
+    if error.kind() != ErrorKind::DisplayHelp || Words::of(arguments).is_short_help() {
+        return error;
+    }
+
+    let long_only = Arg::new("help").long("help").action(ArgAction::Help);
+    let cli = Cli::command().disable_help_flag(true);
+    let parsed = cli
+        .arg(long_only.global(true))
+        .try_get_matches_from(arguments);
+    parsed.err().filter(Error::use_stderr).unwrap_or(error)
 }
 
 fn with_copies(command: Command, options: &[Arg]) -> Command {

@@ -300,7 +300,7 @@ impl Cli {
     fn as_typed(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let cli = match Self::try_parse_from(arguments) {
             Ok(cli) => check::line(arguments, |command| command).map(|()| cli),
-            Err(error) => Self::with_dashed_value(arguments, error),
+            Err(error) => Self::with_dashed_value(arguments, check::help(arguments, error)),
         }?;
 
         match cli.misreading(arguments) {
@@ -315,16 +315,6 @@ impl Cli {
     /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`. Returns `error`
     /// for any other line.
     fn with_dashed_value(arguments: &[OsString], error: clap::Error) -> Result<Self, clap::Error> {
-        // Help has the exit code 0, so a script would believe that `put NS KEY -h` has stored its value.
-        if let [before @ .., last] = arguments
-            && last == "-h"
-            && let Ok(cli) = Self::try_parse_from(before)
-            && matches!(&cli.command, Command::Put(args) if args.value.is_none())
-        {
-            let message = "-h is in the place of the value\n\n  tip: --value=-h stores it, and --help prints the help\n";
-            return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
-        }
-
         let lenient = |command: clap::Command| {
             let allow = |command: clap::Command| {
                 // `mut_arg` would move the value behind the command of `elect`.

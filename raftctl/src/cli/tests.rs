@@ -59,13 +59,36 @@ fn a_value_may_begin_with_a_dash() {
     // A misspelled option is no value.
     let error = parse("put default k --if-absnt").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnknownArgument);
-    // Without room for a value, it is an option.
-    for line in ["put -h", "put default -h", "put default k v -h"] {
+    assert!(parse("put default k v --yes").unwrap().globals.yes);
+    assert!(!parse("put default k -- --yes").unwrap().globals.yes);
+}
+
+#[test]
+fn help_never_takes_the_place_of_work() {
+    for line in [
+        "-h",
+        "put -h",
+        "-e a:1 ns create -q -h",
+        "member list -h",
+        "del ns k --help",
+        "-ehost help put",
+    ] {
         let error = parse(line).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{line}");
     }
-    assert!(parse("put default k v --yes").unwrap().globals.yes);
-    assert!(!parse("put default k -- --yes").unwrap().globals.yes);
+
+    for line in [
+        "put ns k -h -q",
+        "put ns k -hunter2 extra",
+        "put --ttl 1h ns k -h",
+        "del ns k -host",
+        "del ns k -qh",
+        "get ns -h",
+        "get -host",
+        "-h host get ns k",
+    ] {
+        assert!(parse(line).is_err_and(|error| error.use_stderr()), "{line}");
+    }
 }
 
 #[test]
@@ -114,11 +137,14 @@ fn no_part_of_a_line_is_ignored_or_misread() {
 
 #[test]
 fn a_usage_error_repeats_no_part_of_a_value() {
-    let error = parse("put ns password my s3cret").unwrap_err().to_string();
-    assert!(
-        error.contains("quotes") && !error.contains("s3cret"),
-        "{error}"
-    );
+    for (line, tip) in [
+        ("put ns password my s3cret", "quotes"),
+        ("put ns password --Xs3cret", "--value=TEXT"),
+        ("put ns password s3cret --if-absnt", "--if-absent"),
+    ] {
+        let error = parse(line).unwrap_err().to_string();
+        assert!(error.contains(tip) && !error.contains("s3cret"), "{error}");
+    }
 }
 
 #[test]

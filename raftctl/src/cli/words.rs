@@ -10,12 +10,15 @@ use super::Cli;
 pub(super) struct Words<'a> {
     pub(super) arguments: &'a [OsString],
     positions: Vec<usize>,
+    /// The first other option, and all that follows it.
+    tail: &'a [OsString],
 }
 
 impl<'a> Words<'a> {
     pub(super) fn of(arguments: &'a [OsString]) -> Self {
         let cli = Cli::command();
         let mut positions = Vec::new();
+        let mut tail: &[OsString] = &[];
         let mut rest = arguments.iter().enumerate().skip(1);
         while let Some((position, word)) = rest.next() {
             let word = word.to_string_lossy();
@@ -29,12 +32,16 @@ impl<'a> Words<'a> {
             {
                 Some(true) => _ = rest.next(),
                 Some(false) => {}
-                None => break,
+                None => {
+                    tail = &arguments[position..];
+                    break;
+                }
             }
         }
         Self {
             arguments,
             positions,
+            tail,
         }
     }
 
@@ -56,6 +63,14 @@ impl<'a> Words<'a> {
             }
         }
         words.next().is_none()
+    }
+
+    /// Returns whether the line is a command without arguments, followed by `-h`.
+    pub(super) fn is_short_help(&self) -> bool {
+        let cli = Cli::command();
+        let mut names = self.positions.iter().map(|at| &self.arguments[*at]);
+        let command = names.try_fold(&cli, |parent, name| parent.find_subcommand(name));
+        command.is_some() && self.tail == ["-h"]
     }
 
     /// Returns whether the command, or one above it, has an option with this long name.

@@ -10,10 +10,10 @@ use common::{
 use super::{Invocation, get::previous, undo::offer::Written};
 use crate::{
     args::{ConditionArgs, bytes},
-    mistakes::{folder, grant::Need, typo},
+    mistakes::{folder, grant::Need},
     output::{
-        Failure, Output, Record, Value,
-        shell::option,
+        Failure, Record, Value, command, hint,
+        shell::{option, subcommand},
         text::{counted, quote},
     },
     waiting::large,
@@ -22,6 +22,8 @@ use crate::{
 const DETAILS: &str = "\
 Deletes all named keys or none. Missing keys are not an error. With a condition, every key must \
 meet it. Only a missing key meets --if-revision 0, so that deletes nothing.
+
+There are no wildcards. A delete that finds nothing fails if it has a *, or names a folder with keys.
 
 If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
 by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.
@@ -76,7 +78,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let reply = report.deleted()?;
 
     if reply.deleted == 0 {
-        explain_no_match(args, output);
+        check_no_match(args, &client).await?;
     }
     let record = Record::new()
         .json("namespace", namespace)
@@ -98,18 +100,34 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     Ok(())
 }
 
-/// Explains a delete that has found nothing, if it names a pattern or a folder.
-fn explain_no_match(args: &Args, output: &Output) {
-    if let Some(typed) = args.prefix.as_ref().or(args.keys.first()) {
-        typo::note_pattern(&args.namespace, typed, output);
+/// Fails if a delete has found nothing because it names a pattern or a folder. The keys that it means are still there.
+async fn check_no_match(args: &Args, client: &Client) -> Result<(), Failure> {
+    let namespace = &args.namespace;
+    for typed in args.keys.iter().chain(&args.prefix) {
+        let Some(star) = typed.iter().position(|byte| *byte == b'*') else {
+            continue;
+        };
+
+        // A prefix selects more than a pattern that goes on after its star.
+        let (verb, effect) = match star + 1 == typed.len() {
+            true => ("del", " deletes keys by their prefix"),
+            false => ("ls", " lists keys by their prefix"),
+        };
+        let prefix = option("prefix", &typed[..star]);
+        let meant = command(subcommand(verb, &[namespace.as_bytes()], &prefix));
+        let message = "* is not a wildcard; nothing was deleted";
+        return Err(Failure::usage(message, hint![meant, effect]));
     }
-    if let Some(key) = args.keys.iter().find(|key| folder::is_named_like(key)) {
-        output.warn(format!(
-            "there is no key {}; to delete the keys that begin with it, use{} instead",
-            quote(key),
-            option("prefix", key)
-        ));
+
+    for key in args.keys.iter().filter(|key| folder::is_named_like(key)) {
+        if let Some(hint) = folder::hint(namespace, key, folder::Takes::Prefix, client).await {
+            return Err(Failure::usage(
+                "a folder is no key; nothing was deleted",
+                hint,
+            ));
+        }
     }
+    Ok(())
 }
 
 async fn delete_prefix(

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     json::{
-        self,
+        self, cause,
         export::{Line, Settings, VERSION, VERSION_WITH_SETTINGS},
     },
     types::{
@@ -25,7 +25,7 @@ use super::{
     collection::Parts,
     read::{
         self, Sink,
-        record::{Dialect, Object, cause, check_type, lifetime},
+        record::{Dialect, Object, check_type, lifetime},
     },
 };
 use crate::output::{Failure, command, error::reason, hint, text::from_base64};

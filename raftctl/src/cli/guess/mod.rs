@@ -15,6 +15,8 @@ use clap::{
 use super::{Cli, words::Words};
 use table::{COMMAND_TIPS, COMPARE, EXEC, OPTION_TIPS, PREFIX_VALUE, SYNONYMS};
 
+const DASHED_VALUE: &str = "write a value that begins with a dash as --value=TEXT";
+
 /// Returns the command line that the user means, if it is safe to run.
 pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
     // `--local cluster status` is valid if that directory exists.
@@ -29,21 +31,21 @@ pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
 
 /// Replaces clap's suggestions, which go by spelling, if the intent is known.
 pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error {
-    if let Some(tip) = tip(&error, words) {
+    let known = tip(&error, words);
+    if known.is_some() {
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
+    }
+
+    // An unknown word of a `put` may be its value, which must not reach a log. clap's own tip repeats the word.
+    let is_secret = error.kind() == ErrorKind::UnknownArgument && words.fit("put|set ...");
+    if let Some(tip) = known.or_else(|| is_secret.then(|| DASHED_VALUE.to_owned())) {
         error.insert(
             ContextKind::Suggested,
             ContextValue::StyledStrs(vec![tip.into()]),
         );
     }
-
-    // A further word of a `put` is usually a part of its value, which must not reach a log.
-    let word = error.get(ContextKind::InvalidArg).map(ToString::to_string);
-    if error.kind() == ErrorKind::UnknownArgument
-        && words.fit("put|set ...")
-        && word.is_some_and(|word| !word.starts_with('-'))
-    {
+    if is_secret {
         error.insert(ContextKind::InvalidArg, ContextValue::String("...".into()));
     }
     error

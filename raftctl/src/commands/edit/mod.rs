@@ -42,7 +42,7 @@ const USAGE: &str =
 const DETAILS: &str = "\
 Opens the value in $VISUAL, $EDITOR or vi, and writes it when the editor exits. A missing key is \
 created, unless it names a folder with keys. The key keeps its TTL and its type. The value must be \
-UTF-8 text. A newline that the editor adds at the end is removed.
+UTF-8 text. A newline that the editor adds at the end is removed. An empty file cancels the edit.
 
 --prefix opens all keys with the prefix as one YAML document, like a nested export. \
 It shows your changes and writes only those, in one transaction. A setting that you remove is deleted, \
@@ -160,7 +160,7 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
     }
 }
 
-/// Lets the user edit a value until it fits its type. Returns the text and its type, or `None` if it is unchanged.
+/// Lets the user edit a value until it fits its type. Returns the text and its type, or `None` if it is unchanged or empty.
 async fn edit_value(
     at: &KeyArgs,
     original: &[u8],
@@ -171,7 +171,8 @@ async fn edit_value(
         return Ok(None);
     };
 
-    while draft.text != original {
+    // An empty file cancels the edit, as with a prefix.
+    while draft.text != original && !draft.text.is_empty() {
         let Some(problem) = misfit(original, stored, &draft.text) else {
             return Ok(Some((draft, stored)));
         };

@@ -4,6 +4,7 @@
 
 use std::{fmt, io::BufRead};
 
+use common::json::cause;
 use serde::{
     Deserializer,
     de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor},
@@ -16,7 +17,7 @@ use super::{
     invalid, lines,
     meter::Meter,
     names::Container,
-    record::{self, Dialect, Object, cause},
+    record::{self, Dialect, Object},
     seen::Seen,
     too_deep, twice,
 };

@@ -2,10 +2,9 @@
 
 use std::{collections::HashMap, fs::File, io::BufReader, path::Path, time::Duration};
 
-use common::{protocol::etcd::LeaseId, types::MAX_TTL};
+use common::{json::cause, protocol::etcd::LeaseId, types::MAX_TTL};
 use serde::Deserialize;
 
-use super::record::cause;
 use crate::output::{Exit, Failure};
 
 /// A renewal restores the TTL of the import. So a lease keeps this many seconds if it was granted as many.

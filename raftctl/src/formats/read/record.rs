@@ -3,7 +3,10 @@
 use std::{borrow::Cow, fmt, time::Duration};
 
 use bytes::Bytes;
-use common::types::{Lifetime, MAX_TTL, ValueType};
+use common::{
+    json::cause,
+    types::{Lifetime, MAX_TTL, ValueType},
+};
 use serde::{
     Deserialize, Deserializer,
     de::{self, MapAccess, Visitor},
@@ -276,18 +279,6 @@ pub(super) fn text(value: &RawValue) -> Result<Cow<'_, str>, String> {
     }
 }
 
-/// Returns the message of an error without its position, and without the value that serde has found.
-pub(crate) fn cause(error: &serde_json::Error) -> String {
-    let message = error.to_string();
-    let cause = message
-        .rsplit_once(" at line ")
-        .map_or(&*message, |(cause, _)| cause);
-    match cause.rsplit_once(", expected ") {
-        Some((_, expected)) => format!("expected {expected}"),
-        None => cause.to_owned(),
-    }
-}
-
 /// Parses the fields `ttl_ms` and `ttl`. The second has a unit, or counts seconds.
 pub(crate) fn lifetime(millis: Option<&str>, ttl: Option<&str>) -> Result<Lifetime, String> {
     let is_valid = |ttl: &Duration| (Duration::from_millis(1)..=MAX_TTL).contains(ttl);
@@ -310,18 +301,4 @@ pub(crate) fn lifetime(millis: Option<&str>, ttl: Option<&str>) -> Result<Lifeti
         }
     };
     parsed.map(Lifetime::Ttl)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::cause;
-
-    #[test]
-    fn the_cause_of_an_error_has_no_position_and_no_value() {
-        let error = serde_json::from_str::<serde_json::Value>("{\"a\" 1}").unwrap_err();
-        assert_eq!(cause(&error), "expected `:`");
-
-        let error = serde_json::from_str::<bool>("\"s3cret, expected at line 1\"").unwrap_err();
-        assert_eq!(cause(&error), "expected a boolean");
-    }
 }

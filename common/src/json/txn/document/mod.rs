@@ -9,8 +9,12 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::fields::{Base64, Given, Number, Object, Operands, Text, Ttl};
-use crate::types::{
-    Comparison, Delete, DeletePrefix, Get, LeaseId, Lifetime, Operation, Operator, Put, Target, Txn,
+use crate::{
+    json::cause,
+    types::{
+        Comparison, Delete, DeletePrefix, Get, LeaseId, Lifetime, Operation, Operator, Put, Target,
+        Txn,
+    },
 };
 
 /// An error in the document of a transaction. Its message starts with the path, such as
@@ -148,14 +152,11 @@ struct DeletePrefixFields {
 
 fn unreadable(path: &str, error: &serde_json::Error) -> DocumentError {
     let (line, column) = (error.line(), error.column());
-    let message = error.to_string();
-    // serde_json puts the place at the end of its message.
-    let place = format!(" at line {line} column {column}");
     DocumentError {
         place: (line > 0).then_some((line, column)),
         // serde_path_to_error writes `?` for an unknown part and `.` for the whole document.
         path: path.trim_end_matches(['.', '?']).to_owned(),
-        message: message.strip_suffix(&place).unwrap_or(&message).to_owned(),
+        message: cause(error),
     }
 }
 

@@ -93,18 +93,18 @@ fn an_error_has_a_place_and_a_path() {
         (
             "{\n \"then\": [\n  {\"get\": {\"namespace\": \"n\", \"key\": \"k\"}},\n  {\"put\": {\"namespace\": \"n\", \"key\": \"k\", \"value\": 90}}]}",
             Some((4, 52)),
-            "then[1].put.value: invalid type: integer `90`, expected a string",
+            "then[1].put.value: expected a string",
         ),
         (
             r#"{"compare": [{"key": "k", "version": {"above": 3}}]}"#,
             Some((1, 45)),
-            "compare[0].version: unknown variant `above`, expected one of `eq`, `ne`, `lt`, \
+            "compare[0].version: expected one of `eq`, `ne`, `lt`, \
              `le`, `gt`, `ge`",
         ),
         (
             r#"{"compare": [{"key": "k", "version": {"eq": -1}}]}"#,
             Some((1, 46)),
-            "compare[0].version.eq: invalid type: integer `-1`, expected a 64-bit integer",
+            "compare[0].version.eq: expected a 64-bit integer",
         ),
         (
             r#"{"then": [{"put": {"key": "k", "value": "v", "ttl": "no"}}]}"#,
@@ -114,18 +114,18 @@ fn an_error_has_a_place_and_a_path() {
         (
             r#"{"then": [{"putt": {"key": "k", "value": "v"}}]}"#,
             Some((1, 17)),
-            "then[0].putt: unknown field `putt`, expected one of `put`, `get`, `delete`, \
+            "then[0].putt: expected one of `put`, `get`, `delete`, \
              `delete_prefix`",
         ),
         (
             r#"{"then": [{"put": {"key": "k", "value": null}}]}"#,
             Some((1, 44)),
-            "then[0].put.value: invalid type: null, expected a string",
+            "then[0].put.value: expected a string",
         ),
         (
             r#"{"then": ["put"]}"#,
             Some((1, 15)),
-            "then[0]: invalid type: string \"put\", expected an object",
+            "then[0]: expected an object",
         ),
         ("{\"then\": [}", Some((1, 11)), "then[0]: expected value"),
         (
@@ -134,11 +134,7 @@ fn an_error_has_a_place_and_a_path() {
             "expected `,` or `}`",
         ),
         ("{} {}", Some((1, 4)), "trailing characters"),
-        (
-            "[]",
-            Some((1, 0)),
-            "invalid type: sequence, expected an object",
-        ),
+        ("[]", Some((1, 0)), "expected an object"),
         (" \n", None, "the document is empty"),
         ("{}", None, "`compare` and `then` are both empty"),
         (
