@@ -193,7 +193,7 @@ impl<'de> Deserialize<'de> for Token {
     }
 }
 
-/// Returns a message without the secrets of the tokens in it. An error may quote its input, and end up in a log.
+/// Returns a message without the secrets of the tokens and URLs in it. An error may quote its input, and end up in a log.
 pub fn redact(message: &str) -> String {
     // The hash of the CA comes first, so anything shorter has no secret.
     let public = BASE32_NOPAD.encode_len(size_of::<KeyHash>()) - 1;
@@ -207,7 +207,38 @@ pub fn redact(message: &str) -> String {
             }
         }
     }
+
+    let words = message.split(|letter: char| letter.is_whitespace() || letter == '"');
+    for (before, secret) in words.filter_map(credentials) {
+        redacted = redacted.replace(&format!("{before}{secret}@"), &format!("{before}...@"));
+    }
     redacted
+}
+
+/// Finds the user information of a URL, or the password of `USER:PASSWORD@HOST:PORT`. Returns the delimiter before
+/// it, too.
+fn credentials(word: &str) -> Option<(&'static str, &str)> {
+    let (start, host) = word.rsplit_once('@')?;
+    let has_port = |address: &str| {
+        address.split(':').skip(1).any(|rest| {
+            let mut numbers = rest.split(|letter: char| !letter.is_ascii_alphanumeric());
+            numbers.next().unwrap_or_default().parse::<u16>().is_ok()
+        })
+    };
+
+    // Without a scheme, only the port tells an address from a key such as `user:ada@example.com`.
+    let Some((_, user)) = start.split_once("://") else {
+        let (_, password) = start.split_once(':')?;
+        return has_port(host).then_some((":", password));
+    };
+
+    // A slash after the host starts the path, but a pasted password may have one, too.
+    let is_path = user
+        .split_once('/')
+        .is_some_and(|(first, _)| !first.contains(':') || (has_port(first) && !has_port(host)));
+    // A hint spells the syntax as `[USER@]`.
+    let is_syntax = user.starts_with('[');
+    (!is_path && !is_syntax && !user.is_empty()).then_some(("://", user))
 }
 
 fn encode(bytes: &[u8]) -> String {
@@ -245,6 +276,25 @@ mod tests {
             redact(&message),
             "'\"rnj_...\"' or rnj_... is no key rnt_list"
         );
+    }
+
+    #[test]
+    fn a_message_keeps_no_password() {
+        for (message, redacted) in [
+            ("'redis://:secret@a:1/0'", "'redis://...@a:1/0'"),
+            ("no redis://ada:se/c@ret@a", "no redis://...@a"),
+            ("redis://secret@a", "redis://...@a"),
+            ("read :secret@a:1: no file", "read :...@a:1: no file"),
+        ] {
+            assert_eq!(redact(message), redacted);
+        }
+        for message in [
+            "use redis://[USER@]HOST[:PORT]",
+            "key user:ada@example.com: not found",
+            "http://a:1/v1/kv/users/ada@example.com",
+        ] {
+            assert_eq!(redact(message), message);
+        }
     }
 
     #[test]

@@ -46,7 +46,9 @@ impl Server {
         let mut info = url.into_connection_info().map_err(|_| invalid())?;
         let settings = info.redis_settings().clone();
         let name = format!("redis://{}/{}", info.addr(), settings.db());
-        if let (None, Ok(password)) = (settings.password(), env::var("REDISCLI_AUTH")) {
+        if let (None, Ok(password)) = (settings.password(), env::var("REDISCLI_AUTH"))
+            && !password.is_empty()
+        {
             info = info.set_redis_settings(settings.set_password(password));
         }
 

@@ -1,5 +1,7 @@
 //! The type of a value.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 /// The type of a value, if its writer named one.
@@ -33,7 +35,7 @@ impl ValueType {
         match self {
             Self::Text => "a string",
             Self::Json => "valid JSON",
-            Self::Hash => "a JSON object of strings",
+            Self::Hash => "a JSON object of strings with at least one field",
         }
     }
 
@@ -50,15 +52,26 @@ impl ValueType {
         matches!(value.trim_ascii_start(), [b'{' | b'[', ..]).then_some(Self::Text)
     }
 
-    /// Returns whether a value can have this type.
+    /// Returns the type that keeps a plain string a string, if its `new` value would pass for a hash. `old` has no
+    /// type. If it looks like JSON, programs parse it, so it stays without one.
+    // The state machine calls this, so its result must never change.
+    pub fn of_changed_string(old: &[u8], new: &[u8]) -> Option<Self> {
+        (Self::of_string(old).is_none() && fields(new).is_some()).then_some(Self::Text)
+    }
+
+    /// Returns whether a value can have this type. As in Redis, a hash has at least one field.
     pub fn admits(self, value: &[u8]) -> bool {
-        type Fields = std::collections::BTreeMap<String, String>;
         match self {
             Self::Text => true,
             Self::Json => {
                 str::from_utf8(value).is_ok_and(|it| serde_json::from_str::<IgnoredAny>(it).is_ok())
             }
-            Self::Hash => serde_json::from_slice::<Fields>(value).is_ok(),
+            Self::Hash => fields(value).is_some_and(|fields| !fields.is_empty()),
         }
     }
+}
+
+/// Parses a JSON object of strings.
+fn fields(value: &[u8]) -> Option<BTreeMap<String, String>> {
+    serde_json::from_slice(value).ok()
 }

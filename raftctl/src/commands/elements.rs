@@ -30,7 +30,7 @@ pub(super) struct PageArgs {
     page: Option<Bytes>,
     /// Print all elements of a collection, even on a terminal
     #[arg(long, conflicts_with = "limit")]
-    all: bool,
+    pub(super) all: bool,
 }
 
 impl PageArgs {
@@ -64,7 +64,7 @@ pub(super) async fn print(
         let Some(collection) = entry.collection() else {
             let message = format!("key {} is not a collection", quote(key));
             let failure = Failure::new(Exit::ERROR, "wrong_type", message);
-            return Err(failure.with_hint("omit --limit, --page and --all"));
+            return Err(failure.with_hint("omit --limit and --page"));
         };
 
         let records = page

@@ -49,7 +49,7 @@ accepts.
 
 For a list, set, sorted set or stream, it prints all elements of one state. If a limit leaves more, \
 the token for --page is printed on stderr. --meta prints the key instead. \
-A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
+A large hash is JSON up to 8 MiB, unless you add --limit or --all. A small one is always JSON. \
 Plain output of an element: VALUE, with SCORE in a sorted set; FIELD, VALUE in a hash; ID and each \
 FIELD, VALUE in a stream.";
 
@@ -91,9 +91,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output: &invocation.output,
     };
 
-    // The options for pages only apply to a collection, so there is no need to read the key first.
+    // The options for pages only apply to a collection, so try that first. All of any other key is its value.
     if args.page.is_given() {
-        return lookup.print_elements().await;
+        match lookup.print_elements().await {
+            Err(failure) if args.page.all && failure.code() == "wrong_type" => {}
+            printed => return printed,
+        }
     }
 
     // Read the key. If a wait ends without it, the ordinary read tells a missing key from an outage.

@@ -46,9 +46,10 @@ pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
     if ends_with_separator(prefix) {
         return Ok(());
     }
+    let separator = prefix.iter().copied().rfind(is_separator).unwrap_or(b'/');
     Err(Failure::usage(
         "the prefix must end with a separator, or it would also match its neighbours",
-        format!("use{}", option("prefix", [prefix, b"/"].concat())),
+        format!("use{}", option("prefix", [prefix, &[separator]].concat())),
     ))
 }
 

@@ -180,10 +180,12 @@ impl Document {
             let origin = origins
                 .get(&item.key)
                 .and_then(|path| self.settings.content(path));
-            match origin.and_then(|(_, value_type)| value_type) {
+            let kept = |(old, stored): (&Bytes, Option<ValueType>)| {
+                stored.or(ValueType::of_changed_string(old, &item.value))
+            };
+            match origin.and_then(kept) {
                 Some(ValueType::Hash) if !ValueType::Hash.admits(&item.value) => {
-                    let hint =
-                        "the fields of a hash are text, so put a number or a boolean in quotes";
+                    let hint = "a hash needs a field, and its fields are text, so put a number or a boolean in quotes";
                     return Err(types::lost(item, "hash").with_hint(hint));
                 }
                 old @ Some(ValueType::Hash) => item.value_type = old,

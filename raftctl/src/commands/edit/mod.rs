@@ -132,6 +132,8 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             return output.done_as(&record(false, written), text);
         };
 
+        let kept = |base: &Entry| ValueType::of_changed_string(&base.value, &draft.text);
+        let value_type = value_type.or(base.as_ref().and_then(kept));
         let condition = match &base {
             Some(entry) => Condition::Revision(entry.revision),
             None => Condition::Absent,

@@ -161,6 +161,7 @@ fn json_must_stay_json_even_without_a_type() {
         ("5", None, "five", true),
         ("{}", hash, r#"{"a":"1"}"#, true),
         ("{}", hash, r#"{"a":1}"#, false),
+        (r#"{"a":"1"}"#, hash, "{}", false),
     ] {
         let problem = misfit(original.as_bytes(), stored, text.as_bytes());
         assert_eq!(problem.is_none(), fits, "{original} to {text}");

@@ -131,6 +131,18 @@ impl Args {
 
     /// Returns the Redis that the keys go to, unless they go to a file.
     fn redis(&self) -> Result<Option<Server>, Failure> {
+        let name = self.path().unwrap_or(Path::new("")).to_string_lossy();
+        if let Some((host, port)) = name.rsplit_once(':')
+            && port.parse::<u16>().is_ok()
+            && !host.contains('/')
+            && (!host.contains(':') || host.ends_with(']') || host.contains('@'))
+        {
+            return Err(Failure::usage(
+                format!("{name} is an address"),
+                format!("use redis://{name} for Redis, or ./{name} for a file"),
+            ));
+        }
+
         let is_url = |path: &&Path| {
             path.to_string_lossy().contains("://") && !path.parent().is_some_and(Path::exists)
         };

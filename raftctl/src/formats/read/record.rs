@@ -258,7 +258,8 @@ impl Object<'_> {
 /// Checks that a value fits its field `value_type`.
 pub(crate) fn check_type(value_type: Option<ValueType>, value: &[u8]) -> Result<(), String> {
     let is_yaml = |it| it == ValueType::Json && str::from_utf8(value).is_ok_and(shape::is_literal);
-    match value_type.filter(|it| !it.admits(value) && !is_yaml(*it)) {
+    // An export may have a hash without fields, which other clients can store.
+    match value_type.filter(|it| value != b"{}" && !it.admits(value) && !is_yaml(*it)) {
         Some(it) => Err(format!(
             "`value_type` is {}, but the value is not {}",
             it.as_str(),

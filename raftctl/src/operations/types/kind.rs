@@ -179,7 +179,10 @@ impl Edited {
             && !ValueType::Json.admits(original)
             && str::from_utf8(text).is_ok_and(shape::is_literal)
             && Type::of(text, stored).kind == old.kind;
-        let value_type = stored.filter(|old_type| stays_yaml || old_type.admits(text));
+        let value_type = match stored {
+            Some(_) => stored.filter(|old_type| stays_yaml || old_type.admits(text)),
+            None => ValueType::of_changed_string(original, text),
+        };
 
         let warning = match (stored, value_type) {
             (Some(lost), None) => Some(type_lost(lost)),
@@ -283,6 +286,8 @@ mod tests {
             ),
             ("a", None, "5", None, ""),
             ("a", None, "{\"a\":1}", None, ""),
+            ("a", None, "{\"a\":\"b\"}", Some(Text), ""),
+            ("{\"a\":1}", None, "{\"a\":\"b\"}", None, ""),
             ("a", None, "[]", None, "the type changes from text to array"),
             ("", None, "[]", None, ""),
         ] {

@@ -122,7 +122,7 @@ fn kept_type(
         None => bits::value_type(&store.batch, old)?,
     };
     let Some(stored) = stored else {
-        return Ok(None);
+        return Ok(ValueType::of_changed_string(old.stored_value(), &put.value));
     };
 
     // An import stores `yes` or a date with the type `json`, although it is no JSON.

@@ -53,6 +53,7 @@ fn a_put_keeps_the_type_of_its_key_or_changes_nothing() {
         ("true", Some(Json), "no", false),
         ("{}", Some(Hash), r#"{"a":"b"}"#, true),
         ("{}", Some(Hash), r#"{"a":1}"#, false),
+        (r#"{"a":"b"}"#, Some(Hash), "{}", false),
         ("a", Some(Text), "[]", true),
         ("a", None, "5", true),
     ] {
