@@ -81,9 +81,7 @@ async fn a_refused_file_stores_nothing_and_a_dry_run_says_why() {
             raftctl.run(&import),
             raftctl.run(&[&import[..], &["--dry-run"]].concat()),
         );
-        // A preview of changes to existing keys succeeds.
-        let dry_code = if message == "exist" { 0 } else { code };
-        assert_eq!((real.code, dry.code), (code, dry_code), "{real:?} {dry:?}");
+        assert_eq!((real.code, dry.code), (code, code), "{real:?} {dry:?}");
         assert!(
             real.stderr.contains(message) && dry.stderr.contains(message),
             "{real:?} {dry:?}"

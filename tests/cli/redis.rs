@@ -547,7 +547,7 @@ async fn a_dry_run_agrees_with_the_import_on_elements_drafts_and_caches() {
     let set = |key| command("SET").arg((key, "v".repeat(10_000))).to_owned();
     source.pipeline(&Vec::from_iter((0..500).map(set)));
     create("cache --max-bytes 2MiB --evict-policy allkeys-lru");
-    assert_eq!(both("cache"), [0, 0]);
+    assert_eq!(both("cache"), [9, 9]);
 }
 
 #[tokio::test]

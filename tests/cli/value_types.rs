@@ -103,6 +103,7 @@ async fn put_names_a_type_and_an_edit_keeps_it() {
     assert_eq!(get(&cluster, "default", "k"), false);
     let dry_run = |line: &str| {
         let arguments = ["-o", "plain", "import", "default", "--dry-run"];
+        let arguments = [&arguments[..], &["--on-conflict", "overwrite"]].concat();
         raftctl.run_with_input(line.as_bytes(), &arguments).text()
     };
     assert_eq!(

@@ -46,7 +46,7 @@ pub(crate) fn is_names_key(key: &[u8]) -> bool {
 }
 
 /// Parses a name that may be the index of an element.
-pub(super) fn index(name: &str) -> Option<usize> {
+pub(crate) fn index(name: &str) -> Option<usize> {
     name.parse()
         .ok()
         .filter(|it: &usize| it.to_string() == name)

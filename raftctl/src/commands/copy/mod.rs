@@ -89,7 +89,7 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
-    /// Go on without the keys that a lease protects, or that the destination cannot hold
+    /// Go on without the keys that a lease protects, or that the destination cannot hold; merge numbered keys
     #[arg(long)]
     skip_unfit: bool,
 }

@@ -15,14 +15,14 @@ use super::{
     source::{self, Event},
 };
 use crate::{
-    formats::{Item, read::excerpt},
+    formats::{Item, read::excerpt, shape::folders_above},
     mistakes::{folder, grant},
     operations::{
         state::first_keys,
         transfer::{
             OnConflict,
             check::{Check, Options},
-            etcd,
+            etcd, lists,
             place::{self, Unit},
         },
     },
@@ -62,6 +62,8 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
             leased => leased?,
         };
     }
+
+    job.patiently(check_lists(&survey, job)).await?;
 
     job.bar = output.progress(None, "{spinner} checking {human_pos} keys  {elapsed}");
     let job = &*job;
@@ -125,7 +127,7 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
     job.patiently(check.end(false)).await?;
 
     if job.args.dry_run {
-        survey.summarize(job);
+        survey.summarize(job)?;
     }
     Ok(survey)
 }
@@ -185,7 +187,8 @@ impl Survey {
         Ok(())
     }
 
-    fn summarize(&self, job: &Job) {
+    /// Ends a dry run. It fails as the job would.
+    fn summarize(&self, job: &Job) -> Result<(), Failure> {
         let (output, rule) = (job.output(), job.args.on_conflict);
         let added = counted(self.keys - self.existing, "key");
         let effect = match rule {
@@ -198,9 +201,9 @@ impl Survey {
             grouped(self.existing)
         ));
         if rule == OnConflict::Fail && self.existing > 0 {
-            output
-                .warn("some keys exist, so it needs --on-conflict overwrite or --on-conflict skip");
+            return Err(place::conflict("some keys exist".to_owned()));
         }
+        Ok(())
     }
 }
 
@@ -274,6 +277,51 @@ fn check_nesting(survey: &Survey, job: &Job) -> Result<(), Failure> {
     let message = format!("the destination {name} is a part of the source, and has keys");
     let hint = "--on-conflict skip goes on without them; to include them, take two steps, through another namespace";
     Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(hint))
+}
+
+/// Refuses to mix two lists. Only the user knows whether numbered keys are one value, or have ids.
+async fn check_lists(survey: &Survey, job: &Job<'_>) -> Result<(), Failure> {
+    let (route, rule) = (&job.route, job.args.on_conflict);
+    if !route.is_prefix || survey.is_vacant || rule == OnConflict::Fail || job.args.skip_unfit {
+        return Ok(());
+    }
+
+    // Find the stems of the lists in the destination by their first elements.
+    let stems_of = |key: &[u8]| {
+        let stems = folders_above(key).map(|folder| key.split_at(folder.len() + 1));
+        let stems = stems.filter(|(stem, rest)| {
+            stem.len() >= route.to.name.len() && matches!(rest, [b'0'] | [b'0', b'/', ..])
+        });
+        Vec::from_iter(stems.map(|(stem, _)| Bytes::copy_from_slice(stem)))
+    };
+    let firsts = match keys_where(&route.to, |entry| !stems_of(&entry.key).is_empty(), job).await {
+        Err(error) if is_left_to_check(&error) => BTreeSet::new(),
+        firsts => firsts?,
+    };
+
+    for stem in BTreeSet::from_iter(firsts.iter().flat_map(|key| stems_of(key))) {
+        let new = lists::read(job.client, &route.from.namespace, route.old_key(&stem)).await?;
+        let old = lists::read(job.client, &route.to.namespace, stem.clone()).await?;
+        let Some((new, old)) = new.zip(old) else {
+            continue;
+        };
+
+        let mixes = match rule {
+            // An interrupted copy has left a part of the same list, and `skip` completes it.
+            OnConflict::Skip => {
+                new.keys().any(|key| !old.contains_key(key))
+                    && old.iter().any(|(key, value)| new.get(key) != Some(value))
+            }
+            _ => old.keys().any(|key| !new.contains_key(key)),
+        };
+        if mixes {
+            let (name, verb) = (excerpt(&stem), job.verb.noun());
+            let message = format!("the {verb} would mix two lists in {name}");
+            let hint = "to get one list, delete the other one first; if the numbers are ids, --skip-unfit merges the keys";
+            return Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(hint));
+        }
+    }
+    Ok(())
 }
 
 /// Catches two words that were meant as two keys, or as a namespace and a key.

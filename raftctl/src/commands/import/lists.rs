@@ -14,9 +14,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::Args;
 use crate::{
-    formats::Item,
-    operations::transfer::{OnConflict, place::Unit, plan::reason_to_spare},
-    output::Failure,
+    formats::{Item, read::excerpt, shape::folders_above},
+    operations::transfer::{OnConflict, lists, place::Unit, plan::reason_to_spare},
+    output::{Exit, Failure},
 };
 
 /// The number of lists that are read at a time.
@@ -30,6 +30,8 @@ pub(super) struct Lists<'a> {
     seen: HashSet<Bytes>,
     /// The lists that stay as they are stored.
     skipped: HashSet<Bytes>,
+    /// The stems of the maps and scalars so far.
+    others: HashSet<Bytes>,
 }
 
 /// What becomes of a batch.
@@ -50,6 +52,7 @@ impl<'a> Lists<'a> {
             unit,
             seen: HashSet::new(),
             skipped: HashSet::new(),
+            others: HashSet::new(),
         }
     }
 
@@ -60,6 +63,10 @@ impl<'a> Lists<'a> {
 
     /// Applies `--on-conflict` to the lists that begin in a batch.
     pub(super) async fn settle(&mut self, mut items: Vec<Item>) -> Result<Settled, Failure> {
+        if self.args.on_conflict == OnConflict::Overwrite && !self.args.skip_unfit {
+            self.check_others(&items).await?;
+        }
+
         let mut begun = Vec::from_iter(items.iter().filter_map(|item| Some((item, stem(item)?))));
         begun.retain(|(_, stem)| self.seen.insert(stem.clone()));
 
@@ -97,6 +104,41 @@ impl<'a> Lists<'a> {
             items,
             deletes,
         })
+    }
+
+    /// Refuses a map or a scalar in the place of a stored list. Its elements would stay, but they may also have ids.
+    async fn check_others(&mut self, items: &[Item]) -> Result<(), Failure> {
+        let root = self.args.prefix.as_ref().map_or(0, Bytes::len);
+        let mut stems = Vec::new();
+        for item in items.iter().filter(|item| item.is_leaf) {
+            let path: Bytes = match stem(item) {
+                Some(stem) => stem.slice(..stem.len() - 1),
+                None => [&item.key, &b"/"[..]].concat().into(),
+            };
+            for folder in folders_above(&path).filter(|folder| folder.len() > root) {
+                // A map with numbers as names says itself that they are ids.
+                let has_ids = path.get(folder.len() + 1).is_some_and(u8::is_ascii_digit);
+                let stem = path.slice(..=folder.len());
+                if self.others.insert(stem.clone()) && !has_ids {
+                    stems.push(stem);
+                }
+            }
+        }
+
+        let (client, namespace) = (self.client, &self.args.namespace);
+        let reads = stems
+            .iter()
+            .map(|stem| lists::read(client, namespace, stem.clone()));
+        let stored: Vec<_> = stream::iter(reads).buffered(PARALLEL).try_collect().await?;
+        let Some(at) = stored.iter().position(Option::is_some) else {
+            return Ok(());
+        };
+        let message = format!(
+            "the list {} would stay beside its new value",
+            excerpt(&stems[at])
+        );
+        let hint = "delete the list first; if the numbers are ids, --skip-unfit leaves their keys";
+        Err(Failure::new(Exit::PRECONDITION, "exists", message).with_hint(hint))
     }
 
     /// Returns the stored keys in the place of the list that begins with an item.

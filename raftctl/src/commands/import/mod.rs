@@ -116,7 +116,7 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
-    /// Go on without the keys and settings that cannot be imported, and leave the keys that cannot be deleted
+    /// Go on without the keys and settings that cannot be imported, leave the keys that cannot be deleted, and let a cache evict keys
     #[arg(long, visible_alias = "skip-too-large")]
     skip_unfit: bool,
     /// Accept an empty file, pipe, folder or Redis database
@@ -161,7 +161,7 @@ impl Args {
             dry_run: self.dry_run,
             skips_too_large: self.skip_unfit && !self.replace,
             splits_binary: unit == Unit::Key,
-            allows_eviction: false,
+            allows_eviction: self.skip_unfit && !self.replace,
         }
     }
 
@@ -239,7 +239,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         if let Some(settings) = reader.settings.as_ref().filter(|_| args.dry_run) {
             settings::preview(args, settings, &client, invocation).await?;
         }
-        match &import.configured {
+        match &mut import.configured {
             Some(created) => created.finish(&client, invocation).await,
             None => Ok(()),
         }
@@ -258,7 +258,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let evictions = impatient.count_evictions(&args.namespace).await;
     let mut signals = Signals::listen()?;
 
-    let ended = tokio::select! {
+    let mut ended = tokio::select! {
         ended = work => ended.map(|()| None),
         caught = pause.after(signals.next()) => Ok(Some(caught)),
     };
@@ -282,6 +282,21 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         created.abandon(invocation);
     }
     let resume = import.resumption();
+
+    // A cache makes room without an error, and may have dropped keys of this import.
+    let evicted = match (&ended, &import.configured) {
+        (Ok(None), Some(created)) => created.evicted,
+        (Ok(None), None) if has_written => evictions.count().await,
+        _ => None,
+    };
+    match evicted.map(|count| cluster::evictions(&args.namespace, count)) {
+        Some(loss) if args.skip_unfit => output.warn(loss),
+        Some(loss) => {
+            let failure = Failure::new(Exit::LIMIT, ErrorCode::QuotaExceeded.as_str(), loss);
+            ended = Err(failure.with_hint("raise its limits, or accept that with --skip-unfit"));
+        }
+        None => {}
+    }
 
     // After an error, even a quiet import says how to revert its part.
     let is_wanted = !output.is_quiet() || ended.is_err();
@@ -349,9 +364,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if progress.deleted > 0 && !args.replace {
         let keys = counted(progress.deleted, "old key");
         output.note(format!("deleted {keys} in the place of the imported lists"));
-    }
-    if let Some(count) = evictions.count().await {
-        output.warn(cluster::evictions(&args.namespace, count));
     }
     if let Some(offer) = offer.await {
         offer.print(output);

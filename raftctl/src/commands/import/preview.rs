@@ -6,10 +6,7 @@ use super::{Args, lists::Lists, source::Reader, write::patiently};
 use crate::{
     commands::plans::change,
     formats::Item,
-    operations::transfer::{
-        OnConflict,
-        check::{Check, Options},
-    },
+    operations::transfer::{OnConflict, check::Check, place},
     output::{Failure, Output, Table, text::counted},
 };
 
@@ -23,7 +20,7 @@ pub(super) struct Counts {
     skipped: u64,
 }
 
-/// Lists the keys that an import would add, change or delete. Then fails if the cluster would refuse one.
+/// Lists the keys that an import would add, change or delete. Then fails if the import would.
 pub(super) async fn run(
     reader: &mut Reader,
     client: &Client,
@@ -44,7 +41,7 @@ pub(super) async fn run(
     output.note(format!("nothing was written: the import would {effect}"));
 
     if args.on_conflict == OnConflict::Fail && changed + counts.deleted + kept > 0 {
-        output.warn("some keys exist, so it needs --on-conflict overwrite or --on-conflict skip");
+        return Err(place::conflict("some keys exist".to_owned()));
     }
     Ok(())
 }
@@ -58,12 +55,8 @@ pub(super) async fn check(
     args: &Args,
     output: &Output,
 ) -> Result<Counts, Failure> {
-    // The import of a source that cannot be read twice has no check that would stop it before a cache evicts keys.
     let destination = args.destination(reader);
-    let options = Options {
-        allows_eviction: !reader.can_restart(),
-        ..args.options(&destination, reader.unit)
-    };
+    let options = args.options(&destination, reader.unit);
     let mut check = patiently(Check::start(client, options, reader.unit), reader, output).await?;
 
     let mut lists = Lists::new(client, args, reader.unit);

@@ -12,7 +12,6 @@ use common::{
 
 use super::{Args, Invocation};
 use crate::{
-    cluster,
     commands::ns::{change::is_over_limits, compare},
     output::{Exit, Failure, Hint, shell::word},
 };
@@ -21,6 +20,8 @@ use crate::{
 pub(super) struct Created {
     settings: Settings,
     space: Description,
+    /// The number of keys that the quotas have evicted, if there are any.
+    pub(super) evicted: Option<u64>,
 }
 
 /// Creates the namespace, unless it exists.
@@ -35,7 +36,13 @@ pub(super) async fn create(
             .configure(&without_quotas(&args.namespace, &settings))
             .await
         {
-            Ok(space) => return Ok(Some(Created { settings, space })),
+            Ok(space) => {
+                return Ok(Some(Created {
+                    settings,
+                    space,
+                    evicted: None,
+                }));
+            }
             // A write of another client has just created it.
             Err(error) if error.code() == ErrorCode::NamespaceExists => {}
             Err(error) => return Err(refused(error)),
@@ -113,7 +120,7 @@ async fn exists(
 impl Created {
     /// Completes the settings after the last key.
     pub(super) async fn finish(
-        &self,
+        &mut self,
         client: &Client,
         invocation: &Invocation,
     ) -> Result<(), Failure> {
@@ -149,9 +156,10 @@ impl Created {
                 "{name} exceeds its limits: only deletes are accepted"
             ));
         }
-        if let Some(cache) = space.cache.filter(|cache| cache.evicted > 0) {
-            output.warn(cluster::evictions(name, cache.evicted));
-        }
+        self.evicted = space
+            .cache
+            .map(|cache| cache.evicted)
+            .filter(|count| *count > 0);
         Ok(())
     }
 

@@ -13,6 +13,7 @@
 //! | [`progress`] | What the writer has done so far. |
 //! | [`cluster`], [`etcd`] | Send one transaction. |
 //! | [`check`], [`misfits`] | Find what the cluster would refuse, before the first write. |
+//! | [`lists`] | Recognizes stored keys that may be a list. |
 //! | [`plan`] | The changes that make a prefix equal to a source. |
 //! | [`place`] | Names a key or line of the source in an error. |
 //!
@@ -27,6 +28,7 @@ mod change;
 pub(crate) mod check;
 mod cluster;
 pub(crate) mod etcd;
+pub(crate) mod lists;
 mod misfits;
 mod parts;
 pub(crate) mod place;
