@@ -201,7 +201,7 @@ async fn an_import_and_an_undo_say_what_was_evicted() {
             "warning: namespace \"cache\" is a full cache, and has evicted {keys} keys during this command\n"
         )
     };
-    run("-q import cache", &String::from_iter(lines)).is(0, "", &warning("100"));
+    run("-q import cache --skip-unfit", &String::from_iter(lines)).is(0, "", &warning("100"));
     run("-q del cache --prefix k --yes", "").prints("");
     run("-q ns set cache --max-keys 500", "").prints("");
     run("-q undo cache --prefix k --yes", "").is(0, "", &warning("1 500"));
