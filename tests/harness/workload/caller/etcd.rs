@@ -17,7 +17,9 @@ fn error(failed: Failed) -> Error {
     let reason = failed.text().to_owned();
     match (&failed, reason.trim_start_matches("etcdserver: ")) {
         (Failed::Unsent(_), _) => Error::Unreachable { reason },
-        (Failed::Cut(_), _) | (_, "request timed out") => Error::OutcomeUnknown { reason },
+        (Failed::Cut(_), _) | (_, "request timed out" | "context deadline exceeded") => {
+            Error::OutcomeUnknown { reason }
+        }
         (_, "no leader" | "server stopped" | "too many requests") => Error::NoLeader { reason },
         (_, text) if text.ends_with("try another one") => Error::NoLeader { reason },
         (_, "mvcc: database space exceeded") => Error::ReadOnly { reason },
