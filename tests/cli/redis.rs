@@ -248,6 +248,11 @@ async fn an_import_refuses_a_server_whose_scan_would_miss_keys() {
     refuses("", 2, "other databases");
     old.run(&format!("REPLICAOF 127.0.0.1 {}", free_port()));
     refuses("/0", 1, "is a replica");
+    let run = raftctl.run(&["export", "default", &format!("redis://{address}")]);
+    assert!(
+        run.code == 2 && run.stderr.contains("is a replica"),
+        "{run:?}"
+    );
     assert_eq!(Client::connect(cluster.address(0)).run("DBSIZE"), "0");
 }
 

@@ -37,7 +37,7 @@ A condition names a key and one or more of:
   revision         the revision that last wrote the key; 0 if missing
   create_revision  the revision that created the key; 0 if missing
 
-Each is a value, or an object with eq, ne, lt, le, gt or ge: {"version": {"ge": 3}}.
+Each is a value, or an object with eq, ne, lt, le, gt or ge: {"version": {"ge": 3}}. Values are compared as bytes, so "10" is less than "9".
 
 An operation is one of:
   {"put": {"key": K, "value": V}}

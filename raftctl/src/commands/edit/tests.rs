@@ -100,7 +100,6 @@ fn a_setting_keeps_its_type_with_a_new_value_or_place() {
         ("a:=30 b:=~ c=x", "{a: '30s', b: x, c: ~}", "a=30s b=x c:=~"),
         (r#"a:="DE""#, "a: NO", r#"a:="NO""#),
         (hash, "h: {a: 5}", r#"h#={"a":"5"}"#),
-        (hash, "h: {}", "h#={}"),
         (hash, "g: {a: x}", r#"g#={"a":"x"} -h"#),
         (hash, "t: {h: {a: x}}", r#"-h t/h#={"a":"x"}"#),
         (
@@ -141,6 +140,7 @@ fn a_setting_that_no_longer_fits_its_type_is_refused() {
             r#""app/h" is no longer a hash"#,
         ),
         (r#"h#={"a":"x"}"#, "h: x", r#""app/h" is no longer a hash"#),
+        (r#"h#={"a":"x"}"#, "h: {}", r#""app/h" is no longer a hash"#),
     ] {
         let document = Document::new(settings(keys)).unwrap();
         let failure = document.changes(text.as_bytes()).unwrap_err();

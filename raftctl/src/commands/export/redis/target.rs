@@ -123,6 +123,16 @@ impl Target {
                     "export to a single Redis, and move its keys with `redis-cli --cluster import`",
                 ));
             }
+            if field("role").is_some_and(|role| role == "replica") {
+                return Err(Failure::usage(
+                    format!(
+                        "{} is a replica, which loses its own keys at its next sync",
+                        server.name
+                    ),
+                    "export to its primary",
+                ));
+            }
+
             let version =
                 field("version").and_then(|version| version.split('.').next()?.parse().ok());
             Ok(Self {

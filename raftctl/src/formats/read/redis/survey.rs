@@ -14,9 +14,13 @@ use crate::{
 /// Fails if the server says that its data is incomplete or old.
 pub(super) fn check_state(info: &BTreeMap<String, String>) -> Result<(), Failure> {
     let is = |name: &str, wanted: &str| info.get(name).is_some_and(|value| value == wanted);
+    let offset = |name: &str| info.get(name)?.parse::<u64>().ok();
+    let has_backlog = offset("slave_read_repl_offset") > offset("slave_repl_offset");
+
     let state = if is("loading", "1") || is("async_loading", "1") {
         "the server is loading its data"
-    } else if is("master_link_status", "down") || is("master_sync_in_progress", "1") {
+    } else if is("master_link_status", "down") || is("master_sync_in_progress", "1") || has_backlog
+    {
         "the server is a replica that is not in sync with its primary"
     } else {
         return Ok(());
@@ -117,6 +121,15 @@ mod tests {
         assert!(!is_ready("master_link_status", "down"));
         for name in ["loading", "async_loading", "master_sync_in_progress"] {
             assert!(!is_ready(name, "1"), "{name}");
+        }
+
+        for (applied, is_in_sync) in [("9", false), ("65", true)] {
+            let info = [
+                ("slave_read_repl_offset", "65"),
+                ("slave_repl_offset", applied),
+            ];
+            let info = info.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            assert_eq!(check_state(&info.into()).is_ok(), is_in_sync);
         }
     }
 }
