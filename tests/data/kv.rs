@@ -346,7 +346,7 @@ async fn many_large_values_come_from_one_state() {
     let client = cluster.client().await;
     let space = client.namespace("default");
 
-    // The value between the two keys fills a reply of its own.
+    // The value between the two keys fills a whole reply.
     space.put("large", vec![0; 1 << 20]).await.expect("put");
     let write_both = async |round: u8| {
         let put = |key: &'static str| Operation::Put(Put::new("default", key, vec![round]));

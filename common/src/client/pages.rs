@@ -83,7 +83,7 @@ impl Paged for ReadGroups {
     }
 }
 
-/// What the caller gets as the token of the next page.
+/// The token of the next page, as the caller gets it.
 #[derive(Serialize, Deserialize)]
 struct Token {
     revision: Option<Revision>,

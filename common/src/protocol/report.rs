@@ -51,7 +51,7 @@ impl ReportedWrite {
 pub struct WriteReport {
     /// The results. A put or a delete has one.
     pub reply: TxnReply,
-    /// What the puts have replaced besides a value: at most [`MAX_LOSSES`].
+    /// The lifetimes and collections that the puts have replaced: at most [`MAX_LOSSES`].
     pub losses: Vec<(KeyName, Loss)>,
     /// One for each namespace that has lost a key or a collection. The leader adds them after the write, so the reply
     /// that is kept for a retry has none.
@@ -118,7 +118,7 @@ pub enum Loss {
     Collection(String),
 }
 
-/// What a user needs to know to revert a write in one namespace.
+/// The facts for the undo of a write in one namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WayBack {
     pub namespace: String,

@@ -1,6 +1,6 @@
 //! Refuses the command lines of which clap would ignore or misread a part.
 //!
-//! The rules hold for all commands, so a new option needs no check of its own.
+//! The rules apply to all commands, including their future options.
 
 use std::ffi::{OsStr, OsString};
 

@@ -34,7 +34,7 @@ pub(super) struct Lists<'a> {
     others: HashSet<Bytes>,
 }
 
-/// What becomes of a batch.
+/// A batch after `--on-conflict` was applied to its lists.
 pub(super) struct Settled {
     /// The keys to write.
     pub(super) items: Vec<Item>,

@@ -53,7 +53,7 @@ pub(super) async fn run(
     let work = async {
         check.before(skips_unfit).await?;
 
-        // What Redis has cannot be taken back. So the export continues from the history if the leader changes.
+        // Writes to Redis cannot be undone. So the export continues from the history if the leader changes.
         let reading = Reading {
             uses_history: true,
             ..Reading::default()

@@ -130,7 +130,7 @@ impl Reader<'_, '_> {
     }
 
     fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched, read_at: Instant) -> Result<(), Stop> {
-        // A longer TTL than the limit means "for ever". It is shortened, as that of a SET would be.
+        // A TTL above the limit is shortened to the limit, as in a SET.
         let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
         self.number += 1;
         let item = Item {

@@ -57,7 +57,7 @@ pub(super) fn run(store: &mut Store<'_>, write: &ReportedWrite) -> Result<Outcom
     })))
 }
 
-/// Where the type of a new value comes from.
+/// The source of the type of a new value.
 #[derive(Clone, Copy)]
 enum Typing {
     Named(ValueType),
