@@ -359,7 +359,17 @@ pub fn list_changes(
     max_bytes: usize,
 ) -> Result<HistoryPage, StoreError> {
     let log = Log::of_view(view, &list.namespace)?.seen_by(user);
-    let mut selected = Selected::new(&log, &list.target)?;
+
+    // A history that began with its namespace lacks no change. So a range of revisions may start earlier.
+    let (mut target, created) = (list.target.clone(), log.space.create_revision);
+    if log.history.floor < created
+        && let Some(first) = target.revisions.first_mut()
+        && first.contains(&created)
+    {
+        *first = created..=*first.end();
+    }
+
+    let mut selected = Selected::new(&log, &target)?;
     if let Some(revision) = list.revision {
         log.check_changes(revision)?;
         selected = selected.within(revision..=revision);
