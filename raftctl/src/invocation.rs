@@ -144,6 +144,14 @@ impl Invocation {
         }
     }
 
+    /// Returns the same without a request, for a command whose preview has just shown that the cluster has a leader.
+    pub(crate) fn patient(&self, client: &Client) -> Client {
+        match self.chosen {
+            true => client.clone(),
+            false => client.with_timeout(patience::MANY_KEYS_TIMEOUT),
+        }
+    }
+
     /// Runs a read that may take minutes, with a spinner that shows `activity`. Only a timeout that the user has set
     /// limits it.
     pub(crate) async fn scan<T>(

@@ -228,9 +228,19 @@ async fn an_undo_spares_the_rest_of_a_pipeline_and_a_new_list() {
     let before = write(&raftctl, "undo default color --yes");
     assert_eq!(redis.run("GET color; RPUSH old a b c"), "green; 3");
     assert_eq!(redis.run("RENAME old new; SET color black"), "OK; OK");
-    let rollback = run(&raftctl, &format!("undo default --to {before} --yes"));
-    has(&rollback.stderr, "key \"new\" is skipped");
-    assert_eq!(rollback.code, 1);
+
+    // The list cannot go back, so a script must accept the partial result.
+    let rollback = format!("undo default --to {before} --yes");
+    let refused = run(&raftctl, &rollback);
+    has(&refused.stderr, "--skip-unfit");
+    assert_eq!(
+        (refused.code, redis.run("GET color").as_str()),
+        (4, "black")
+    );
+
+    let partial = run(&raftctl, &format!("{rollback} --skip-unfit"));
+    has(&partial.stderr, "key \"new\" is skipped");
+    assert_eq!(partial.code, 0);
     assert_eq!(redis.run("GET color; LLEN new"), "green; 3");
 }
 

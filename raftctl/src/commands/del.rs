@@ -94,7 +94,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     match report.ways_back.first() {
         Some(way_back) => written.print_way_back(way_back, is_obvious, invocation),
         // A large delete has no way back in its reply if it has outlasted its request.
-        None if reply.deleted > 1 => written.print_offer(&client, invocation).await,
+        None if reply.deleted > 1 => written.offer(None, invocation.program()).print(output),
         None => {}
     }
     Ok(())
@@ -136,7 +136,7 @@ async fn delete_prefix(
     client: &Client,
     invocation: &Invocation,
 ) -> Result<WriteReport, Failure> {
-    let client = invocation.for_many_keys(client).await?;
+    let mut client = client.clone();
 
     // Only a question needs the number of keys.
     let mut keys = None;
@@ -160,6 +160,7 @@ async fn delete_prefix(
             .confirm(effect(namespace, prefix, &preview))
             .await?;
         keys = Some(preview.keys);
+        client = invocation.patient(&client);
     }
 
     let change = large::Change {

@@ -12,7 +12,10 @@ use common::{
 };
 use serde::Serialize;
 
-use super::{Invocation, selection::SelectionArgs};
+use super::{
+    Invocation,
+    selection::{Scope, SelectionArgs},
+};
 use crate::{
     args::{ReadArgs, bytes, parse_page, parse_state},
     mistakes::{
@@ -166,7 +169,9 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         args.selection.scope(namespace),
         args.selection.sole_revision(),
     );
-    let mut request = space.history_of(scope.target).consistency(consistency);
+    let mut request = space
+        .history_of(scope.target.clone())
+        .consistency(consistency);
     if let Some(revision) = revision {
         request = request.revision(revision);
     }
@@ -257,7 +262,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
 
         types.remark_if_late(output);
         return match args.since.filter(|_| is_at_end && after < Some(oldest)) {
-            Some(wanted) => require_all_since(wanted, namespace, &page, &client).await,
+            Some(wanted) => require_all_since(wanted, scope, &page, &client).await,
             None => Ok(()),
         };
     }
@@ -266,19 +271,19 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
 /// Fails for a moment before the history, because changes since then are missing. A younger namespace has all.
 async fn require_all_since(
     wanted: Moment,
-    namespace: &str,
+    scope: Scope<'_>,
     last: &HistoryPage,
     client: &Client,
 ) -> Result<(), Failure> {
     let error = Error::RevisionUnavailable {
-        namespace: namespace.to_owned(),
+        namespace: scope.namespace.to_owned(),
         wanted,
         is_future: false,
         oldest: last.oldest,
         since_ms: last.since_ms,
         newest: last.revision,
     };
-    if creation::has_whole_history(&error, client).await {
+    if creation::has_whole_history(&error, scope.target, client).await {
         return Ok(());
     }
 

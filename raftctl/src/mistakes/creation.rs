@@ -2,7 +2,7 @@
 
 use common::{
     Client, Error,
-    types::{Moment, Revision},
+    types::{ChangeSelection, Moment, Revision},
 };
 
 use crate::output::{Failure, Output, error::history_command, hint, text::since};
@@ -84,8 +84,35 @@ pub(crate) async fn explain(error: &Error, client: &Client) -> Option<Failure> {
     Some(failure.with_hint(hint))
 }
 
-/// Returns whether the history that an error describes begins with the creation of its namespace.
-pub(crate) async fn has_whole_history(error: &Error, client: &Client) -> bool {
+/// Returns whether the history that an error describes has all selected changes since the creation of its namespace.
+/// That needs only a grant on the selected keys.
+pub(crate) async fn has_whole_history(
+    error: &Error,
+    changes: ChangeSelection,
+    client: &Client,
+) -> bool {
+    let Error::RevisionUnavailable {
+        namespace, oldest, ..
+    } = error
+    else {
+        return false;
+    };
+    let space = client.namespace(namespace);
+
+    if *oldest <= LATE_START {
+        for prefix in changes.prefixes() {
+            if !matches!(space.count(prefix.to_vec()).at(*oldest).await, Ok(0)) {
+                return false;
+            }
+        }
+        return true;
+    }
+
+    // Only a whole history lists revisions from before its start. A cluster that is not upgraded refuses any range.
+    let from_first = space.history_of(changes.of_revisions([1..=oldest + 1]));
+    if from_first.limit(1).await.is_ok() {
+        return true;
+    }
     let creation = Creation::after(error, client).await;
     creation.is_some_and(|creation| creation.empty.is_some())
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use common::{Client, Error, transport::MAX_TIMEOUT};
 
 /// It is enough for the largest revision that a history keeps.
-const MANY_KEYS_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const MANY_KEYS_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How often a long read checks that the cluster still has a leader.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
+    protocol::WayBack,
     types::{Entry, GetRevision, Revision},
 };
 
@@ -43,6 +44,8 @@ pub(super) struct Survey {
     existing: u64,
     /// Whether the destination is known to have no keys.
     is_vacant: bool,
+    /// The way back from writes to the destination.
+    pub(super) way_back: Option<WayBack>,
 }
 
 pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
@@ -79,6 +82,7 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
         splits_binary: false,
     };
     let mut check = Check::start(client, options, Unit::Key).await?;
+    survey.way_back = Some(check.way_back.clone());
     if survey.is_vacant {
         check.assume_new_keys();
     }

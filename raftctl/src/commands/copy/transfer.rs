@@ -4,6 +4,7 @@
 
 use common::{
     ErrorCode,
+    protocol::Retention,
     types::{Entry, KeyName},
 };
 
@@ -66,17 +67,10 @@ pub(super) async fn run(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         _ = signals.next() => {}
     }
 
-    // A quiet command says how to revert its writes only if they are incomplete.
     if let Ok(None) = ended {
         job.confirm(transfer.writer.progress(), transfer.skipped)?;
-        if output.is_quiet() {
-            return Ok(());
-        }
     }
-    let offer = tokio::select! {
-        offer = transfer.offer() => offer,
-        _ = signals.next() => None,
-    };
+    let offer = transfer.offer();
 
     let caught = ended.map_err(|failure| transfer.explain(failure, offer.as_ref()))?;
     if caught.is_some() {
@@ -176,23 +170,26 @@ impl Transfer<'_> {
     }
 
     /// Returns how to revert the writes.
-    async fn offer(&self) -> Option<Offer> {
+    fn offer(&self) -> Option<Offer> {
         let (job, route) = (self.job, &self.job.route);
-        let of_side = async |Side { namespace, name }: &Side| {
-            let scope = match route.is_prefix {
-                true => Scope::new(namespace, None, Some(name)),
-                false => Scope::new(namespace, Some(name), None),
-            };
-            let written = Written::within(scope, self.writer.progress())?;
-            written.offer(&job.impatient, job.invocation).await
-        };
 
         // The undo of either side moves keys back. Only that of the destination also restores what they overwrote.
-        let has_only_moved = job.is_move() && job.args.on_conflict != OnConflict::Overwrite;
-        match of_side(&route.to).await {
-            Some(Offer::NoHistory) if has_only_moved => of_side(&route.from).await,
-            offer => offer,
-        }
+        let way_back = self.survey.way_back.as_ref();
+        let needs_source = job.is_move()
+            && job.args.on_conflict != OnConflict::Overwrite
+            && !route.is_within_namespace()
+            && way_back.is_some_and(|way_back| way_back.retention == Retention::NoHistory);
+        let (Side { namespace, name }, way_back) = match needs_source {
+            true => (&route.from, None),
+            false => (&route.to, way_back),
+        };
+
+        let scope = match route.is_prefix {
+            true => Scope::new(namespace, None, Some(name)),
+            false => Scope::new(namespace, Some(name), None),
+        };
+        let written = Written::within(scope, self.writer.progress())?;
+        Some(written.offer(way_back, job.invocation.program()))
     }
 
     /// Returns a clause such as "moved 12 keys, skipped 3".
@@ -234,7 +231,7 @@ impl Transfer<'_> {
         };
         let hint = failure.hint().filter(|_| !is_in_doubt);
         let mut lines = vec![hint.unwrap_or_else(|| self.resumption().into())];
-        lines.extend(offer.map(|offer| offer.text().into()));
+        lines.extend(offer.map(|offer| offer.text.clone().into()));
         let message = format!("{}; {}", failure.cause(), self.describe());
         Failure::new(exit, code, message).with_hint(Hint::lines(lines))
     }

@@ -17,7 +17,7 @@ use super::{
     offer_editor,
 };
 use crate::{
-    commands::{plans, undo::offer::revert_keys},
+    commands::{plans, undo::offer::Written},
     formats::{Item, read::excerpt},
     mistakes::{folder::check_prefix, typo},
     operations::transfer::{
@@ -98,7 +98,7 @@ impl Edit<'_> {
                 }
                 Outcome::Written(changes, revision) => {
                     draft.discard();
-                    return self.written(&changes, revision).await;
+                    return self.written(&changes, revision);
                 }
                 Outcome::Conflict(merged, now) => (merged, now),
             };
@@ -286,19 +286,16 @@ impl Edit<'_> {
         output.done_as(&record, format!("{reason}: nothing was written"))
     }
 
-    async fn written(&self, changes: &Changes, revision: Revision) -> Result<(), Failure> {
+    fn written(&self, changes: &Changes, revision: Revision) -> Result<(), Failure> {
         let output = &self.invocation.output;
         let keys = counted(changes.len() as u64, "key");
         let text = format!("changed {keys}  revision {revision}");
         output.done_as(&self.record(changes, Some(revision)), text)?;
         output.flush()?;
-        let Prefix {
-            client,
-            namespace,
-            prefix,
-        } = &self.source;
-        let prefix = std::slice::from_ref(prefix);
-        revert_keys(namespace, prefix, revision, client, self.invocation).await;
+
+        let prefix = std::slice::from_ref(&self.source.prefix);
+        let written = Written::of_keys(&self.source.namespace, prefix, revision);
+        written.offer(None, self.invocation.program()).print(output);
         Ok(())
     }
 }

@@ -24,7 +24,10 @@ use crate::{
     cluster,
     formats::read::{Format, Target, excerpt, leases},
     mistakes::{folder::check_prefix, grant, typo},
-    operations::transfer::{Destination, OnConflict, check::Options, etcd, place::Unit},
+    operations::{
+        target::TargetInfo,
+        transfer::{Destination, OnConflict, check::Options, etcd, place::Unit},
+    },
     output::{Exit, Failure, Hint, Record, Value, hint, text::counted},
     system::signals::Signals,
 };
@@ -255,7 +258,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             other => other,
         });
     }
-    let evictions = impatient.count_evictions(&args.namespace).await;
+    let mut info = TargetInfo::read(&args.namespace, &impatient).await.ok();
+    let mut evictions = None;
+    if info.as_ref().is_some_and(TargetInfo::is_cache) {
+        evictions = Some(impatient.count_evictions(&args.namespace).await);
+    }
     let mut signals = Signals::listen()?;
 
     let mut ended = tokio::select! {
@@ -284,9 +291,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let resume = import.resumption();
 
     // A cache makes room without an error, and may have dropped keys of this import.
-    let evicted = match (&ended, &import.configured) {
-        (Ok(None), Some(created)) => created.evicted,
-        (Ok(None), None) if has_written => evictions.count().await,
+    let evicted = match (&ended, &import.configured, evictions) {
+        (Ok(None), Some(created), _) => created.evicted,
+        (Ok(None), None, Some(evictions)) if has_written => evictions.count().await,
         _ => None,
     };
     match evicted.map(|count| cluster::evictions(&args.namespace, count)) {
@@ -298,20 +305,19 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         None => {}
     }
 
-    // After an error, even a quiet import says how to revert its part.
-    let is_wanted = !output.is_quiet() || ended.is_err();
-    let offer = async {
-        let written = import.written().filter(|_| is_wanted)?;
-        tokio::select! {
-            offer = written.offer(&impatient, invocation) => offer,
-            _ = signals.next() => None,
-        }
-    };
+    // The settings of an export may have turned the history off.
+    if let Some((info, created)) = info.as_mut().zip(import.configured.as_ref()) {
+        info.description = Some(created.space.clone());
+    }
+    let way_back = info.map(|info| info.way_back(&args.namespace));
+    let written = import.written();
+    let offer = written.map(|written| written.offer(way_back.as_ref(), invocation.program()));
+
     match ended {
         Ok(None) => {}
         Ok(Some(caught)) => {
             output.note(format!("interrupted: {}; {resume}", import.stored()));
-            if let Some(offer) = offer.await {
+            if let Some(offer) = offer {
                 offer.print(output);
             }
             return Err(caught.into());
@@ -342,8 +348,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 _ if !has_written => Hint::default(),
                 _ => resume.into(),
             };
-            if let Some(offer) = offer.await {
-                hint = Hint::lines([hint, offer.text().into()]);
+            if let Some(offer) = offer {
+                hint = Hint::lines([hint, offer.text.into()]);
             }
             return Err(Failure::new(exit, code, message).with_hint(hint));
         }
@@ -365,7 +371,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let keys = counted(progress.deleted, "old key");
         output.note(format!("deleted {keys} in the place of the imported lists"));
     }
-    if let Some(offer) = offer.await {
+    if let Some(offer) = offer {
         offer.print(output);
     }
     Ok(())

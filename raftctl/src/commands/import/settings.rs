@@ -19,7 +19,7 @@ use crate::{
 /// A namespace that an import has created, and that lacks its quotas yet.
 pub(super) struct Created {
     settings: Settings,
-    space: Description,
+    pub(super) space: Description,
     /// The number of keys that the quotas have evicted, if there are any.
     pub(super) evicted: Option<u64>,
 }

@@ -214,36 +214,24 @@ impl Undo<'_> {
             let command = self.scope.command(invocation.program(), "undo", &options);
             output.note(format!("to do exactly this: {command}"));
         }
-        self.offer_flush(&plan.preview, client, invocation).await;
+        self.offer_other_keys(&plan.preview, client, invocation)
+            .await;
         Ok(None)
-    }
-
-    /// Notes the other keys of a delete that the undo of one key has found.
-    pub(super) async fn offer_flush(
-        &self,
-        preview: &UndoPreview,
-        client: &Client,
-        invocation: &Invocation,
-    ) {
-        if self.scope.key().is_some() && preview.is_of_delete() && !invocation.output.is_quiet() {
-            self.offer_other_keys(preview.effects.undone, client, invocation)
-                .await;
-        }
     }
 
     /// Returns the notes for an undo that is done.
     ///
-    /// Clients may have kept writing since the preview, if there was one. So a new one finds the counters that are low
-    /// now, and the reasons for the keys that are still skipped.
+    /// Clients may have kept writing since the preview. So a new one finds the counters that are low now, and the
+    /// reasons for the keys that are still skipped.
     async fn final_notes(
         &self,
         reply: &UndoReply,
-        previewed: Option<&UndoPreview>,
+        previewed: &UndoPreview,
         client: &Client,
         invocation: &Invocation,
     ) -> Vec<UndoNote> {
-        let mut notes = previewed.map_or_else(Vec::new, |preview| preview.notes.clone());
-        if reply.skipped == 0 || (previewed.is_some() && self.newer.is_none()) {
+        let mut notes = previewed.notes.clone();
+        if reply.skipped == 0 || self.newer.is_none() {
             return notes;
         }
 
@@ -256,9 +244,6 @@ impl Undo<'_> {
         let Ok(Plan { preview, .. }) = again.plan(client, invocation).await else {
             return notes;
         };
-        if previewed.is_none() {
-            return preview.notes;
-        }
 
         // A key that the undo has restored is no counter that it has left low.
         let is_fall = |note: &UndoNote| matches!(note, UndoNote::Fallen { key, .. } if !notes::is_restored(key, reply));
@@ -283,7 +268,7 @@ impl Undo<'_> {
     pub(super) async fn report(
         &self,
         reply: &UndoReply,
-        previewed: Option<&UndoPreview>,
+        previewed: &UndoPreview,
         client: &Client,
         invocation: &Invocation,
     ) -> Result<Vec<UndoNote>, Failure> {
@@ -294,16 +279,15 @@ impl Undo<'_> {
         self.print(reply, &notes, output)?;
 
         // JSON has all this in its record. People need not read again what the preview has shown.
-        let shown = previewed.filter(|_| !invocation.prompt.assumes_yes());
         if output.format() != Format::Json {
-            let has_missed =
-                previewed.is_some_and(|preview| reply.skipped > preview.effects.skipped);
-            if shown.is_none() && !has_missed {
-                notes::moves(namespace, &notes, "moved")
-                    .iter()
-                    .for_each(|line| output.note(line));
+            let (is_shown, foreseen) =
+                (!invocation.prompt.assumes_yes(), previewed.effects.skipped);
+            if !is_shown && reply.skipped <= foreseen {
+                for line in notes::moves(namespace, &notes, "moved") {
+                    output.note(line);
+                }
             }
-            if reply.skipped != shown.map_or(0, |preview| preview.effects.skipped) {
+            if !is_shown || reply.skipped != foreseen {
                 notes::warn_of_skips(namespace, reply, &notes);
             }
 

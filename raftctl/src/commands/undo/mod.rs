@@ -28,7 +28,10 @@ use crate::{
         creation,
         folder::{self, Takes},
     },
-    operations::undo::{Changes, Plan, changed},
+    operations::{
+        target::TargetInfo,
+        undo::{Changes, Plan, changed},
+    },
     output::{Exit, Failure, command, hint, text::quote},
     waiting::large,
 };
@@ -70,7 +73,7 @@ and is skipped if that time has passed or its lease has ended.
 
 The history cannot restore a purged value, or a key that cannot move back. The preview names such keys. \
 With --yes, nothing is written and the exit code is 4, unless you add --skip-unfit, --keep-newer or \
---merge. With --yes and --to, the other keys are restored first, and the exit code is 1.
+--merge.
 
 An undo neither frees a lock nor gives one back. It skips each key that has or had a lease, such as \
 those of `raftctl lock`, `elect` and `register`. It also skips each small key with a TTL that a client \
@@ -265,22 +268,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let mut undo = Undo::new(scope, changes, args.newer());
     undo.unchanged_since = args.unless_changed_since;
     let client = invocation.connect().await?;
-    let client = invocation.for_many_keys(&client).await?;
-
-    // Nobody would see the preview of a confirmed rollback, and a busy namespace would always outdate it.
-    let mut previewed = None;
-    if !(is_confirmed && undo.is_rollback()) {
-        previewed = undo.preview(args.dry_run, &client, invocation).await?;
-        if previewed.is_none() {
-            return Ok(());
-        }
-    }
+    let Some(preview) = undo.preview(args.dry_run, &client, invocation).await? else {
+        return Ok(());
+    };
 
     // Nobody has seen which keys a confirmed undo skips, so it must restore all that should come back.
     let needs_all = is_confirmed && !args.skip_unfit && undo.newer.is_none();
-    if let Some(preview) = previewed.as_ref().filter(|_| needs_all)
-        && let Some(key) = notes::first_lost(&preview.effects, &preview.notes)
-    {
+    if needs_all && let Some(key) = notes::first_lost(&preview.effects, &preview.notes) {
         let message = format!("key {} cannot be restored", quote(key));
         let failure = Failure::new(Exit::PRECONDITION, "not_restorable", message).unchanged();
         return Err(
@@ -288,36 +282,38 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         );
     }
 
-    let request = match &previewed {
-        // An undo that discards nothing need not fail because of a write after its preview.
-        Some(preview) if undo.is_rollback() || undo.changes.moment().is_none() => {
-            undo.changes.pin(undo.request(&client), &preview.effects)
-        }
-        _ => undo.changes.select(undo.request(&client)),
+    // An undo that discards nothing need not fail because of a write after its preview. Neither must a confirmed
+    // rollback, or it could never run in a busy namespace.
+    let request = undo.request(&invocation.patient(&client));
+    let request = match undo.changes.moment().is_none() || (undo.is_rollback() && !is_confirmed) {
+        true => undo.changes.pin(request, &preview.effects),
+        false => undo.changes.select(request),
     };
     let prefix = undo.scope.target.keys.prefix();
     let change = large::Change {
         space: client.namespace(&args.namespace),
         prefix,
         is_undo: true,
-        keys: previewed.as_ref().map(|preview| changed(&preview.effects)),
+        keys: Some(changed(&preview.effects)),
     };
 
-    let evictions = client.count_evictions(&args.namespace).await;
+    let info = TargetInfo::read(&args.namespace, &client).await?;
+    let mut evictions = None;
+    if info.is_cache() {
+        evictions = Some(client.count_evictions(&args.namespace).await);
+    }
     let reply = change.run(request, output).await;
     let reply = undo.explain(reply, &client, invocation).await?;
-    let notes = undo
-        .report(&reply, previewed.as_ref(), &client, invocation)
-        .await?;
-    if let Some(count) = evictions.count().await {
+    let notes = undo.report(&reply, &preview, &client, invocation).await?;
+    if let Some(evictions) = evictions
+        && let Some(count) = evictions.count().await
+    {
         output.warn(cluster::evictions(&args.namespace, count));
     }
 
     // Offer the next steps.
     undo.offer_rest(&reply, &notes, &client, invocation).await;
-    if let Some(preview) = &previewed {
-        undo.offer_flush(preview, &client, invocation).await;
-    }
+    undo.offer_other_keys(&preview, &client, invocation).await;
     if changed(&reply) > 0 {
         // A key that has moved back has changed two names, and the scope may have only one of them.
         let has_moved = notes
@@ -331,11 +327,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         keys.target.user = None;
 
         let written = offer::Written::at(keys, reply.revision);
-        written.print_offer(&client, invocation).await;
-    } else {
-        undo.scope.note_folder(&client, output).await;
+        let way_back = info.way_back(&args.namespace);
+        written.print_way_back(&way_back, false, invocation);
     }
 
+    // Another client may have changed a collection or a moved key since the preview.
     if needs_all && let Some(key) = notes::first_lost(&reply, &notes) {
         let message = format!("the undo is done, but without key {}", quote(key));
         let failure = Failure::new(Exit::ERROR, "incomplete", message);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::Newer,
-    types::{Event, EventKind, Revision, UndoNote, UndoReply},
+    types::{Event, EventKind, Revision, UndoNote, UndoPreview, UndoReply},
 };
 
 use super::{Invocation, Scope, Undo};
@@ -136,10 +136,15 @@ impl Undo<'_> {
     /// Notes how to bring back the other keys of the revision that has deleted the collection of this key.
     pub(super) async fn offer_other_keys(
         &self,
-        deleted: Revision,
+        preview: &UndoPreview,
         client: &Client,
         invocation: &Invocation,
     ) {
+        if self.scope.key().is_none() || !preview.is_of_delete() || invocation.output.is_quiet() {
+            return;
+        }
+
+        let deleted = preview.effects.undone;
         let all = Scope::new(self.scope.namespace, None, None);
         if !client
             .is_allowed(|sender| sender.may_read(all.namespace, b""))

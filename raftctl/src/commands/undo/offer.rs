@@ -1,42 +1,31 @@
 //! Tells the user how to revert a change that a command has just made.
 //!
 //! The offered undo names the revisions of that command. So whenever it runs, it reverts only those, or refuses. The
-//! change is complete, so nothing here fails.
+//! facts come from the reply to the write, or from the checks before it. Nothing here sends a request.
 
 use std::str;
 
 use bytes::Bytes;
 use common::{
-    Client, Error, glob,
+    glob,
     protocol::{Retention, WayBack},
-    types::{ChangeSelection, Consistency, Revision, WhoAmI},
+    types::{ChangeSelection, Revision},
 };
 
 use super::{AT_RISK, Invocation, Scope};
 use crate::{operations::transfer::Progress, output::Output};
 
 /// The command that reverts a change, or why there is none.
-pub(crate) enum Offer {
-    /// A command that is expected to work, after its purpose.
-    Undo(String),
-    Warning(String),
-    NoHistory,
+pub(crate) struct Offer {
+    pub(crate) text: String,
+    is_warning: bool,
 }
 
 impl Offer {
-    pub(crate) fn text(&self) -> String {
-        match self {
-            Self::Undo(text) | Self::Warning(text) => text.clone(),
-            Self::NoHistory => "this cannot be undone: the namespace keeps no history".to_owned(),
-        }
-    }
-
     pub(crate) fn print(&self, output: &Output) {
-        // A namespace without a history is the user's choice, and no reason for a warning.
-        match self {
-            Self::Undo(_) | Self::NoHistory => output.note(self.text()),
-            Self::Warning(_) if output.is_quiet() => {}
-            Self::Warning(_) => output.warn(self.text()),
+        match self.is_warning && !output.is_quiet() {
+            true => output.warn(self.text.clone()),
+            false => output.note(self.text.clone()),
         }
     }
 }
@@ -86,28 +75,6 @@ impl<'a> Written<'a> {
         )
     }
 
-    /// Returns how to revert writes whose replies had no way back, such as those of a transfer.
-    pub(in crate::commands) async fn offer(
-        self,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Option<Offer> {
-        let first = *self.scope.target.revisions.first()?.start();
-        let way_back = read_way_back(self.scope.namespace, first, client).await;
-        Some(self.offer_with(way_back.as_ref().ok(), invocation.program()))
-    }
-
-    /// Prints the [offer](Self::offer), unless the namespace keeps no history.
-    pub(in crate::commands) async fn print_offer(self, client: &Client, invocation: &Invocation) {
-        if invocation.output.is_quiet() {
-            return;
-        }
-        match self.offer(client, invocation).await {
-            None | Some(Offer::NoHistory) => {}
-            Some(offer) => offer.print(&invocation.output),
-        }
-    }
-
     /// Prints the way back from a reply. The undo of a single key is obvious, so that gets a note only if there is none.
     pub(in crate::commands) fn print_way_back(
         self,
@@ -120,13 +87,13 @@ impl<'a> Written<'a> {
             Retention::Dropped | Retention::NoHistory
         );
         if is_lost || !is_obvious {
-            let offer = self.offer_with(Some(way_back), invocation.program());
+            let offer = self.offer(Some(way_back), invocation.program());
             offer.print(&invocation.output);
         }
     }
 
     /// Returns how to revert the writes. If the way back is unknown, the undo itself tells whether it can run.
-    fn offer_with(mut self, way_back: Option<&WayBack>, program: &str) -> Offer {
+    pub(in crate::commands) fn offer(mut self, way_back: Option<&WayBack>, program: &str) -> Offer {
         if let Some(way_back) = way_back {
             self.fit_into(&way_back.writable);
         }
@@ -136,16 +103,17 @@ impl<'a> Written<'a> {
             false => "to revert this",
         };
 
-        match way_back.map(|way_back| way_back.retention) {
-            Some(Retention::Kept) | None => Offer::Undo(format!("{purpose}: {command}")),
-            Some(Retention::AtRisk) => {
-                Offer::Warning(format!("{AT_RISK}; {purpose}, try at once: {command}"))
-            }
-            Some(Retention::Dropped) => {
-                Offer::Warning("this cannot be undone: the history could not keep it".to_owned())
-            }
-            Some(Retention::NoHistory) => Offer::NoHistory,
-        }
+        let retention = way_back.map_or(Retention::Kept, |way_back| way_back.retention);
+        let text = match retention {
+            Retention::Kept => format!("{purpose}: {command}"),
+            Retention::AtRisk => format!("{AT_RISK}; {purpose}, try at once: {command}"),
+            Retention::Dropped => "this cannot be undone: the history could not keep it".into(),
+            Retention::NoHistory => "this cannot be undone: the namespace keeps no history".into(),
+        };
+
+        // A namespace without a history is the user's choice, and no reason for a warning.
+        let is_warning = matches!(retention, Retention::AtRisk | Retention::Dropped);
+        Offer { text, is_warning }
     }
 
     /// Replaces the keys of the scope by the `writable` prefixes, if those do not cover it.
@@ -159,41 +127,6 @@ impl<'a> Written<'a> {
             *target = ChangeSelection::matching(globs).of_revisions(target.revisions.clone());
         }
     }
-}
-
-/// Asks for the way back from the writes since the revision `first`.
-async fn read_way_back(
-    namespace: &str,
-    first: Revision,
-    client: &Client,
-) -> Result<WayBack, Error> {
-    // A refused request would accuse the user in the audit log.
-    let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
-    if !sender.may_describe(namespace) {
-        return Ok(WayBack::new(namespace, Retention::Kept, &sender));
-    }
-
-    // The reach leaves out the changes that the leader is about to trim.
-    let retention = match client.namespace(namespace).describe_history().await? {
-        Some(history) if history.reach.map_or(history.oldest, |reach| reach.oldest) < first => {
-            Retention::Kept
-        }
-        Some(_) => Retention::Dropped,
-        None => Retention::NoHistory,
-    };
-    Ok(WayBack::new(namespace, retention, &sender))
-}
-
-/// Offers to revert a revision that changed these keys, or keys with these prefixes.
-pub(crate) async fn revert_keys(
-    namespace: &str,
-    keys: &[Bytes],
-    revision: Revision,
-    client: &Client,
-    invocation: &Invocation,
-) {
-    let written = Written::of_keys(namespace, keys, revision);
-    written.print_offer(client, invocation).await;
 }
 
 /// Returns the longest common prefix that fits into an argument, and does not end within a character.
@@ -249,17 +182,17 @@ mod tests {
                 writable: writable.iter().copied().map(Bytes::from).collect(),
             };
             let written = Written::of_keys("app", &["a/b/1".into(), "a/c/1".into()], 7);
-            written.offer_with(Some(&way_back), "raftctl")
+            written.offer(Some(&way_back), "raftctl")
         };
 
         assert_eq!(
-            offer(Retention::Kept, &["a"]).text(),
+            offer(Retention::Kept, &["a"]).text,
             "to revert this: raftctl undo app --prefix a/ --revision 7"
         );
         assert_eq!(
-            offer(Retention::Kept, &["a/b/", "a/c/"]).text(),
+            offer(Retention::Kept, &["a/b/", "a/c/"]).text,
             "to revert this: raftctl undo app --glob 'a/b/*' --glob 'a/c/*' --revision 7"
         );
-        assert!(matches!(offer(Retention::AtRisk, &[""]), Offer::Warning(_)));
+        assert!(offer(Retention::AtRisk, &[""]).is_warning);
     }
 }

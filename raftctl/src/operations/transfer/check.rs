@@ -12,10 +12,10 @@ use std::{
 use common::{
     Client, Error, Rejection,
     client::Report,
-    protocol::{EvictionPolicy, ReadSteps, Step, StepResult},
+    protocol::{EvictionPolicy, ReadSteps, Step, StepResult, WayBack},
     types::{
         CollectionKind, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
-        MAX_KEY_BYTES, NamespaceInfo, Quota, Role, Sender, ValueType, WhoAmI,
+        MAX_KEY_BYTES, NamespaceInfo, Quota, Role, Sender, ValueType,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
@@ -28,6 +28,7 @@ use super::{
 };
 use crate::{
     formats::Item,
+    operations::target::TargetInfo,
     output::{Failure, text::size},
 };
 
@@ -63,6 +64,7 @@ pub(crate) struct Check<'a> {
     options: Options<'a>,
     unit: Unit,
     sender: Sender,
+    pub(crate) way_back: WayBack,
     /// The namespace with the keys that were checked so far, if it exists and the user may describe it.
     space: Option<NamespaceInfo>,
     /// The policy of a cache that may evict. Its keys count in `space` only if it cannot evict them.
@@ -87,20 +89,11 @@ impl<'a> Check<'a> {
         unit: Unit,
     ) -> Result<Self, Failure> {
         let namespace = &options.destination.namespace;
-        let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
+        let target = TargetInfo::read(namespace, client).await?;
+        let way_back = target.way_back(namespace);
+        let (sender, described) = (target.sender, target.description);
 
-        // A refused request would leave a line in the audit log.
         let may_describe = sender.may_describe(namespace);
-        let described = match may_describe {
-            true => match client
-                .describe_settings(namespace, Consistency::Linearizable)
-                .await
-            {
-                Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
-                described => Some(described?),
-            },
-            false => None,
-        };
         let (mut space, cache) = described.map(|all| (all.info, all.cache)).unzip();
         let has_keys = !may_describe || space.as_ref().is_some_and(|space| space.keys > 0);
         let has_quota = space.as_ref().is_some_and(has_quota);
@@ -120,6 +113,7 @@ impl<'a> Check<'a> {
             options,
             unit,
             sender,
+            way_back,
             space,
             eviction: cache.map(|cache| cache.policy.unwrap_or_default()),
             seed: RandomState::new(),
