@@ -62,6 +62,23 @@ impl KeyArgs {
     }
 }
 
+/// The prefix of a command that reads all keys without one.
+#[derive(clap::Args, Debug)]
+pub(crate) struct PrefixArgs {
+    /// Only keys with this prefix
+    #[arg(value_parser = bytes())]
+    prefix: Option<Bytes>,
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
+    prefix_option: Option<Bytes>,
+}
+
+impl PrefixArgs {
+    pub(crate) fn get(&self) -> Option<&Bytes> {
+        self.prefix.as_ref().or(self.prefix_option.as_ref())
+    }
+}
+
 /// The consistency of a read.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(crate) struct ReadArgs {

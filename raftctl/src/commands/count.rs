@@ -1,11 +1,11 @@
 //! `raftctl count`.
 
-use bytes::Bytes;
+use common::types::WatchTarget;
 
 use super::{Invocation, get::staleness};
 use crate::{
-    args::{PastArgs, ReadArgs, bytes},
-    mistakes::typo,
+    args::{PastArgs, PrefixArgs, ReadArgs},
+    mistakes::pattern,
     output::{Failure, Record, Value},
 };
 
@@ -18,12 +18,8 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
-    /// Count only keys with this prefix
-    #[arg(value_parser = bytes())]
-    prefix: Option<Bytes>,
-    /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
-    prefix_option: Option<Bytes>,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     #[command(flatten)]
     past: PastArgs,
     #[command(flatten)]
@@ -33,14 +29,13 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
-        Some((&self.namespace, prefix?))
+        Some((&self.namespace, self.prefix.get()?))
     }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let consistency = args.read.consistency()?;
-    let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
+    let prefix = args.prefix.get();
     let mut client = invocation.connect().await?;
     // A stale read must work without a leader.
     if prefix.is_some() && !consistency.is_stale() {
@@ -55,7 +50,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let reply = count.reply().await?;
     if let (0, Some(prefix)) = (reply.count, prefix) {
-        typo::note_pattern(&args.namespace, prefix, &invocation.output);
+        let (prefix, state) = (
+            WatchTarget::Prefix(prefix.clone()),
+            (args.past.moment(), consistency),
+        );
+        pattern::check(&args.namespace, prefix, state, &client).await?;
     }
     let record = Record::new()
         .json("namespace", &args.namespace)

@@ -4,31 +4,29 @@ use bytes::Bytes;
 use common::{
     Client,
     protocol::{Outcome, ReportedWrite, WriteReport},
-    types::{Delete, DeletePrefix, DeletePreview, DeleteReply, Irreversible},
+    types::{Delete, DeletePrefix, DeletePreview, DeleteReply, Irreversible, WatchTarget},
 };
 
 use super::{Invocation, get::previous, undo::offer::Written};
 use crate::{
     args::{ConditionArgs, bytes},
-    mistakes::{folder, grant::Need},
+    mistakes::{
+        grant::Need,
+        pattern::{self, CURRENT},
+    },
     output::{
-        Failure, Record, Value, command, hint,
-        shell::{option, subcommand},
+        Failure, Record, Value, hint,
         text::{counted, quote},
     },
     waiting::large,
 };
 
 const DETAILS: &str = "\
-Deletes all named keys or none. Missing keys are not an error. With a condition, every key must \
-meet it. Only a missing key meets --if-revision 0, so that deletes nothing.
+Deletes all named keys or none. Missing keys are not an error, and there are no wildcards. With a \
+condition, every key must meet it.
 
-There are no wildcards. A delete that finds nothing fails if it has a *, or names a folder with keys.
-
-If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
-by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.
-
-A delete that cannot be undone says so, unless --quiet hides the note.
+If the namespace keeps a history, the values stay there until `raftctl history purge` erases them. \
+A delete of several keys prints the command that reverts it, or says that there is none.
 
 Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `raftctl ls`.";
 
@@ -64,6 +62,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let (namespace, output) = (&args.namespace, &invocation.output);
     let client = invocation.connect().await?;
 
+    let keys = args.keys.iter().cloned().map(WatchTarget::Key);
+    for target in keys.chain(args.prefix.clone().map(WatchTarget::Prefix)) {
+        let checked = pattern::check(namespace, target, CURRENT, &client).await;
+        checked.map_err(|failure| {
+            let list = failure.hint().unwrap_or_default();
+            failure.with_hint(hint![list, ", and --prefix deletes them"])
+        })?;
+    }
+
     let report = match &args.prefix {
         Some(prefix) => delete_prefix(namespace, prefix, &client, invocation).await?,
         None => {
@@ -77,9 +84,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let reply = report.deleted()?;
 
-    if reply.deleted == 0 {
-        check_no_match(args, &client).await?;
-    }
     let record = Record::new()
         .json("namespace", namespace)
         .field("deleted", Value::Count(reply.deleted))
@@ -96,36 +100,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         // A large delete has no way back in its reply if it has outlasted its request.
         None if reply.deleted > 1 => written.offer(None, invocation.program()).print(output),
         None => {}
-    }
-    Ok(())
-}
-
-/// Fails if a delete has found nothing because it names a pattern or a folder. The keys that it means are still there.
-async fn check_no_match(args: &Args, client: &Client) -> Result<(), Failure> {
-    let namespace = &args.namespace;
-    for typed in args.keys.iter().chain(&args.prefix) {
-        let Some(star) = typed.iter().position(|byte| *byte == b'*') else {
-            continue;
-        };
-
-        // A prefix selects more than a pattern that goes on after its star.
-        let (verb, effect) = match star + 1 == typed.len() {
-            true => ("del", " deletes keys by their prefix"),
-            false => ("ls", " lists keys by their prefix"),
-        };
-        let prefix = option("prefix", &typed[..star]);
-        let meant = command(subcommand(verb, &[namespace.as_bytes()], &prefix));
-        let message = "* is not a wildcard; nothing was deleted";
-        return Err(Failure::usage(message, hint![meant, effect]));
-    }
-
-    for key in args.keys.iter().filter(|key| folder::is_named_like(key)) {
-        if let Some(hint) = folder::hint(namespace, key, folder::Takes::Prefix, client).await {
-            return Err(Failure::usage(
-                "a folder is no key; nothing was deleted",
-                hint,
-            ));
-        }
     }
     Ok(())
 }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use common::types::WatchTarget;
 use futures::{Stream, StreamExt, stream};
 use rustix::process::{Signal, getpid};
 
@@ -18,8 +19,9 @@ use super::{
     program::ProgramArgs,
 };
 use crate::{
-    args::bytes,
+    args::{PrefixArgs, bytes},
     formats::write::env::{self, Variable},
+    mistakes::pattern::{self, CURRENT},
     output::{self, Failure, Output},
     system::{
         child::supervisor::{self, Supervisor, Wake},
@@ -39,9 +41,7 @@ Each key with PREFIX becomes a variable: with the prefix app/, the key app/db/ho
 Keys replace inherited variables. CMD receives the signals for raftctl, and its exit code is that \
 of raftctl.
 
-CMD does not start if there are no keys, if two keys have the same variable, or if a key is unfit: \
-a collection, a sketch, a value that no variable can hold, or a name such as PATH or LD_PRELOAD \
-that changes how programs run.
+CMD does not start without keys, or if a key cannot become a variable, such as a collection or PATH.
 
 --watch restarts CMD once for each set of changes. A set ends after half a second without a \
 change, and after 5 s at most. CMD gets one SIGTERM, and 10 s or --grace to stop. \
@@ -58,12 +58,8 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
-    /// Use only keys with this prefix
-    #[arg(value_parser = bytes())]
-    prefix: Option<Bytes>,
-    /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
-    prefix_option: Option<Bytes>,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Restart CMD when its variables change
     #[arg(long)]
     watch: bool,
@@ -85,8 +81,7 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the prefix.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
-        Some((&self.namespace, prefix?))
+        Some((&self.namespace, self.prefix.get()?))
     }
 
     fn command(&self, variables: &[Variable]) -> Command {
@@ -111,13 +106,14 @@ impl Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
     let read = async {
         let source = Prefix {
             client: args.program.startup.connect(invocation).await?,
             namespace: args.namespace.clone(),
-            prefix: prefix.cloned().unwrap_or_default(),
+            prefix: args.prefix.get().cloned().unwrap_or_default(),
         };
+        let prefix = WatchTarget::Prefix(source.prefix.clone());
+        pattern::check(&args.namespace, prefix, CURRENT, &source.client).await?;
         let state = source.read(None, output).await?;
         Ok::<_, Failure>((source, state))
     };

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     json::{Bloom, Collection},
-    types::{Consistency, Entry, Get, GetReply, Staleness, ValueType},
+    types::{Entry, Get, GetReply, Staleness, ValueType, WatchTarget},
 };
 use data_encoding::HEXLOWER;
 use serde_json::json;
@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
-    mistakes::folder,
+    mistakes::{folder, pattern},
     operations::types::{self, kind::Type},
     output::{
         Failure, Format, Output, Record, Tone, Value, describe,
@@ -47,9 +47,8 @@ read adds APPLIED, the log index that the member had applied, and AGE_MS, the ti
 heard from a leader. With --default, a missing key has the revision 0, which `put --if-revision` \
 accepts.
 
-For a list, set, sorted set or stream, it prints all elements of one state. If a limit leaves more, \
-the token for --page is printed on stderr. --meta prints the key instead. \
-A large hash is JSON up to 8 MiB, unless you add --limit or --all. A small one is always JSON. \
+For a list, set, sorted set or stream, it prints the elements, or with --meta the key. A hash is \
+JSON, unless it is a collection and you add --limit or --all; beyond 8 MiB, you must. \
 Plain output of an element: VALUE, with SCORE in a sorted set; FIELD, VALUE in a hash; ID and each \
 FIELD, VALUE in a stream.";
 
@@ -83,10 +82,10 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let consistency = args.read.consistency()?;
+    let (moment, consistency) = (args.past.moment(), args.read.consistency()?);
     let lookup = Lookup {
         args,
-        consistency,
+        state: (moment, consistency),
         client: invocation.connect().await?,
         output: &invocation.output,
     };
@@ -108,10 +107,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let reply = match awaited {
         Some(reply) => Ok(reply),
-        None => {
-            let moment = args.past.moment();
-            client.get_or_describe(&get, moment, consistency).await
-        }
+        None => client.get_or_describe(&get, moment, consistency).await,
     };
 
     // The default stands for a missing key or namespace, but never for an outage.
@@ -140,7 +136,7 @@ fn is_missing(reply: &Result<GetReply, Error>) -> bool {
 /// One run of the command, with a method for each kind of output.
 struct Lookup<'a> {
     args: &'a Args,
-    consistency: Consistency,
+    state: pattern::State,
     client: Client,
     output: &'a Output,
 }
@@ -190,9 +186,8 @@ impl Lookup<'_> {
 
     /// Reads and prints the elements of a collection.
     async fn print_elements(&self) -> Result<(), Failure> {
-        let args = self.args;
-        let state = (args.past.moment(), self.consistency);
-        elements::print(&args.page, &args.at, &self.client, state, self.output).await
+        let Args { page, at, .. } = self.args;
+        elements::print(page, at, &self.client, self.state, self.output).await
     }
 
     /// Prints the text of `--default` in the place of a missing key.
@@ -203,11 +198,12 @@ impl Lookup<'_> {
     ) -> Result<(), Failure> {
         let (at, output) = (&self.args.at, self.output);
 
-        // The default would hide a mistake, so point out a missing namespace, and a key that is a folder.
+        // The default would hide a mistake, so refuse a pattern or a folder, and point out a missing namespace.
+        let key = WatchTarget::Key(at.key.clone());
+        pattern::check(&at.namespace, key, self.state, &self.client).await?;
         if let Err(no_namespace) = reply {
             output.note(format!("{no_namespace}; using the default"));
         }
-        folder::check(&at.namespace, &at.key, &self.client, output).await;
 
         let record = if self.args.meta {
             let stale = reply.as_ref().ok().and_then(|reply| reply.staleness);
@@ -240,8 +236,7 @@ impl Lookup<'_> {
         }
 
         let namespace = &self.args.at.namespace;
-        let state = (self.args.past.moment(), self.consistency);
-        let Some(found) = types::of_entry(&self.client, namespace, entry, state).await else {
+        let Some(found) = types::of_entry(&self.client, namespace, entry, self.state).await else {
             return Record::new();
         };
 

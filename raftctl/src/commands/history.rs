@@ -240,7 +240,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
 
         // A key without any change may be meant as a folder.
         if let (0, None, Some(key)) = (printed, &page.next, &args.selection.key) {
-            folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
+            folder::note(namespace, key, &client, output).await;
         }
 
         // Continue with the next page. At the end, print the token for more changes, or say why the list is empty.

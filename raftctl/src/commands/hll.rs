@@ -2,15 +2,19 @@
 
 use bytes::Bytes;
 use common::{
-    HyperLogLog,
-    types::{Edit, ValueChange},
+    Error, HyperLogLog, Rejection,
+    client::Namespace,
+    types::{Edit, Entry, ValueChange, WatchTarget},
 };
 use serde_json::json;
 
 use super::Invocation;
 use crate::{
     args::{KeyArgs, bytes},
-    mistakes::{folder, grant::Need},
+    mistakes::{
+        grant::Need,
+        pattern::{self, CURRENT},
+    },
     output::{Failure, Record, Value, text::counted},
     system::input,
 };
@@ -127,15 +131,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
 
         Command::Count { namespace, keys } => {
-            // A missing key counts as empty, so a folder would go unnoticed.
-            let client = invocation.connect().await?;
-            for key in keys {
-                folder::check(namespace, key, &client, output).await;
-            }
-            let count = client
-                .namespace(namespace)
-                .hll_count(keys.iter().cloned())
+            // `get_many` reads one state, however many keys there are.
+            let entries = sources(namespace, keys, invocation)
+                .await?
+                .get_many(keys.clone())
                 .await?;
+            let mut all = HyperLogLog::new();
+            for Entry { key, value, .. } in entries.into_iter().flatten() {
+                let namespace = namespace.clone();
+                let wrong_type = Error::from(Rejection::NotAHyperLogLog { namespace, key });
+                all.merge(&HyperLogLog::parse(&value).ok_or(wrong_type)?);
+            }
+            let count = all.count();
 
             let record = Record::new()
                 .json("namespace", namespace)
@@ -150,7 +157,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             to,
             from,
         } => {
-            let space = invocation.connect().await?.namespace(namespace);
+            let space = sources(namespace, from, invocation).await?;
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
 
             let record = Record::new()
@@ -161,6 +168,19 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done(&record)
         }
     }
+}
+
+/// Connects to read keys. A missing one counts as empty, so a pattern or a folder would go unnoticed.
+async fn sources(
+    name: &str,
+    keys: &[Bytes],
+    invocation: &Invocation,
+) -> Result<Namespace, Failure> {
+    let client = invocation.connect().await?;
+    for key in keys {
+        pattern::check(name, WatchTarget::Key(key.clone()), CURRENT, &client).await?;
+    }
+    Ok(client.namespace(name))
 }
 
 /// Describes a value in a list of keys, if it is a HyperLogLog.

@@ -2,10 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     types::{
-        DescribeLease, GrantLease, KeepAliveLease, LeaseId, LeaseInfo, ListLeases, RevokeLease,
+        Consistency, DescribeLease, GrantLease, KeepAliveLease, LeaseId, LeaseInfo, ListLeases,
+        ListNamespaces, OpenView, RevokeLease,
     },
 };
 
@@ -13,9 +15,10 @@ use super::{Invocation, idempotent::IfExists};
 use crate::{
     args::{ReadArgs, parse_lease, parse_lease_ttl},
     mistakes::grant,
+    operations::state::first_keys,
     output::{
-        Exit, Failure, Format, Output, Record, Table, Tone, Value,
-        text::{counted, exact, grouped},
+        Failure, Format, Output, Record, Table, Tone, Value,
+        text::{counted, exact},
     },
 };
 
@@ -23,7 +26,7 @@ use crate::{
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// The most keys that a member lists for a lease.
-const SHOWN_KEYS: u64 = 1000;
+const SHOWN_KEYS: usize = 1000;
 
 const GRANT: &str = "\
 Keys written with --lease ID expire together with the lease. A lease expires unless it is kept \
@@ -75,7 +78,7 @@ pub(crate) enum Command {
     },
     /// Show a lease and its keys
     ///
-    /// With more than 1000 keys, it prints the first 1000, and the exit code is 1. Plain output: the lease, then a line for each key: NAMESPACE, KEY.
+    /// For more than 1000 keys, it searches all namespaces. Plain output: the lease, then a line for each key: NAMESPACE, KEY.
     Show {
         /// Lease
         #[arg(value_parser = parse_lease)]
@@ -162,9 +165,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
 
         Command::Show { id, keys, read } => {
-            let reply = client
-                .read(DescribeLease { id: *id }, read.consistency()?)
-                .await?;
+            let consistency = read.consistency()?;
+            let mut reply = client.read(DescribeLease { id: *id }, consistency).await?;
+
+            // The count may include the keys of a deleted namespace, so only a full reply can lack any.
+            if reply.keys.len() >= SHOWN_KEYS && reply.lease.keys > SHOWN_KEYS as u64 {
+                reply.keys = all_keys(*id, consistency, &client).await?;
+                reply.lease.keys = reply.keys.len() as u64;
+            }
 
             let key = |(namespace, key): &(String, _)| {
                 Record::new()
@@ -174,21 +182,41 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             };
             let attached: Vec<Record> = reply.keys.iter().map(key).collect();
             match keys {
-                true => output.table(attached)?,
-                false => output.print(&lease(&reply.lease).field("attached", attached))?,
+                true => output.table(attached),
+                false => output.print(&lease(&reply.lease).field("attached", attached)),
             }
-
-            // The count may still include the keys of a deleted namespace, so only a full reply can lack any.
-            let (shown, all) = (reply.keys.len() as u64, reply.lease.keys);
-            if shown >= SHOWN_KEYS && shown < all {
-                let (shown, all) = (grouped(shown), grouped(all));
-                let message = format!("only the first {shown} of {all} keys are shown");
-                let hint = "`raftctl ls NS -o plain` lists all keys with their leases, and `raftctl lease ls` all leases";
-                return Err(Failure::new(Exit::ERROR, "too_large", message).with_hint(hint));
-            }
-            Ok(())
         }
     }
+}
+
+/// Searches one state of all namespaces for the keys of a lease, whose description has no further pages.
+async fn all_keys(
+    id: LeaseId,
+    consistency: Consistency,
+    client: &Client,
+) -> Result<Vec<(String, Bytes)>, Error> {
+    // The view closes when it is idle.
+    let view = client.read(OpenView, consistency).await?.view;
+    let mut keys = Vec::new();
+    for namespace in client.read(ListNamespaces, consistency).await? {
+        let mut list = first_keys(&namespace.name, Bytes::new(), 0);
+        list.view = Some(view);
+        loop {
+            let mut page = client.read(list.clone(), consistency).await?;
+            page.entries.retain(|entry| entry.lease == Some(id));
+            keys.extend(
+                page.entries
+                    .into_iter()
+                    .map(|entry| (namespace.name.clone(), entry.key)),
+            );
+
+            list.page = page.next;
+            if list.page.is_none() {
+                break;
+            }
+        }
+    }
+    Ok(keys)
 }
 
 fn lease(info: &LeaseInfo) -> Record {

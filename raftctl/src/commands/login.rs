@@ -9,7 +9,7 @@ use super::{Invocation, whoami};
 use crate::{
     connection::{
         contexts::{Context, Contexts},
-        credentials::{parse_token, require_no_override},
+        credentials::{parse_endpoint, parse_token, require_no_override},
     },
     output::{Exit, Failure, text::escape},
     system::input,
@@ -19,7 +19,7 @@ use crate::{
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
     /// Address of a member
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
     pub(crate) endpoint: Endpoint,
     /// Name for the cluster [default: the address]
     #[arg(long)]

@@ -1,15 +1,15 @@
 //! `raftctl ls`.
 
 use bytes::Bytes;
-use common::types::{Entry, List};
+use common::types::{Entry, List, WatchTarget};
 
 use super::{
     Invocation,
     get::{entry, staleness},
 };
 use crate::{
-    args::{PastArgs, ReadArgs, bytes, parse_page},
-    mistakes::typo,
+    args::{PastArgs, PrefixArgs, ReadArgs, bytes, parse_page},
+    mistakes::pattern,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone, Value,
         text::{base64, quote},
@@ -20,13 +20,10 @@ use crate::{
 const TERMINAL_LIMIT: u64 = 100;
 
 const DETAILS: &str = "\
-Lists keys in order, as they were at one revision. On a terminal, long lines are cut.
+Lists keys in order, as they were at one revision. If --limit leaves more keys, the token for --page \
+is printed on stderr.
 
-If --limit leaves more keys, the token for --page is printed on stderr. It continues at the same \
-revision, and fails if the cluster no longer has that.
-
-The table has a header, even in a pipe, so a script needs -o plain or -0. Plain output escapes tabs, \
-newlines and backslashes. -0 prints the exact keys, and fails at a key with a zero byte.
+A script needs -o plain, which escapes tabs, newlines and backslashes, or -0 for the exact keys.
 
 Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. With --keys-only: KEY.";
 
@@ -37,12 +34,8 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     pub(crate) namespace: String,
-    /// List only keys with this prefix
-    #[arg(value_parser = bytes())]
-    prefix: Option<Bytes>,
-    /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
-    prefix_option: Option<Bytes>,
+    #[command(flatten)]
+    prefix: PrefixArgs,
     /// Start at this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = bytes())]
     start: Option<Bytes>,
@@ -76,11 +69,7 @@ pub(crate) struct Args {
 impl Args {
     /// Returns the namespace and the prefix, if there is one.
     pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        Some((&self.namespace, self.prefix()?))
-    }
-
-    fn prefix(&self) -> Option<&Bytes> {
-        self.prefix.as_ref().or(self.prefix_option.as_ref())
+        Some((&self.namespace, self.prefix.get()?))
     }
 }
 
@@ -104,13 +93,14 @@ fn print_exact_keys(entries: &[Entry], output: &Output) -> Result<(), Failure> {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
+    let moment = args.past.moment();
     let client = invocation.connect().await?;
     let default_limit = output.screenful(TERMINAL_LIMIT).filter(|_| !args.all);
     let limit = args.limit.or(default_limit);
 
     let mut list = List {
         namespace: args.namespace.clone(),
-        prefix: args.prefix().cloned().unwrap_or_default(),
+        prefix: args.prefix.get().cloned().unwrap_or_default(),
         start: args.start.clone(),
         end: args.end.clone(),
         page: args.page.clone(),
@@ -125,9 +115,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         // A limit of 0 leaves the size of the page to the server.
         let left = limit.map_or(0, |limit| limit - printed);
         list.limit = u32::try_from(left).unwrap_or(u32::MAX);
-        let reply = client
-            .read_page(list.clone(), args.past.moment(), consistency)
-            .await?;
+        let reply = client.read_page(list.clone(), moment, consistency).await?;
 
         let records = reply.entries.iter().map(|listed| match list.keys_only {
             true => Record::new()
@@ -161,9 +149,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 output.next_page(&base64(&next));
             }
 
-            if printed == 0 && !args.null && output.format() == Format::Table {
-                output.note("no keys");
-                typo::note_pattern(&args.namespace, &list.prefix, output);
+            if printed == 0 {
+                let prefix = WatchTarget::Prefix(list.prefix);
+                pattern::check(&args.namespace, prefix, (moment, consistency), &client).await?;
+                if !args.null && output.format() == Format::Table {
+                    output.note("no keys");
+                }
             }
 
             if reply.staleness.is_some() {

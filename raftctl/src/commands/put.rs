@@ -26,20 +26,14 @@ use crate::{
 };
 
 const DETAILS: &str = "\
-A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
-dash. In a script, use --value=TEXT, which is safe for any text. An empty pipe is refused, because \
-the command before it may have failed; --file - accepts it.
+A value is stored exactly as given, with a pipe's last newline. In a script, use --value=TEXT, which \
+is safe for any text.
 
-A key keeps its type. If the value does not fit that type, or if the key has a collection, nothing \
-is written unless you give --type. A new key is a string, even 5 or false. --type json stores a \
-number, a boolean or null for `export --nested` and the Python package. --type text keeps a JSON \
-object a string, for that package and for TYPE in Redis.
+A key keeps its type, and a new one is a string, even 5 or false. --type json stores a number, a \
+boolean or null for `export --nested` and the Python package.
 
-A put removes the TTL or lease of the key, also with a condition, and a note says so. --keep-ttl \
-changes only the value.
-
-If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
-key's current version and revision. --if-revision 0 is the same as --if-absent.
+A put removes the TTL or lease of the key, unless you give --keep-ttl. If a condition does not hold, \
+nothing is written and the exit code is 4.
 
 Plain output: REVISION, VERSION. With --prev, the previous entry follows as in `raftctl ls`.";
 
@@ -81,6 +75,11 @@ fn parse_type(name: &str) -> Result<ValueType, &'static str> {
 }
 
 impl Args {
+    /// Returns whether the command line has the value, or says where it is.
+    pub(crate) fn has_value(&self) -> bool {
+        self.value.is_some() || self.text.is_some() || self.file.is_some()
+    }
+
     /// Returns the request that stores `value`.
     fn request(&self, value: Bytes) -> ReportedWrite {
         // clap allows at most one option for the lifetime, and one for the condition.
@@ -143,7 +142,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
     if reply.namespace_created {
         typo::note_created(namespace, &invocation.output);
-        note_swallowed_input(args, invocation);
+
+        // etcdctl takes `put KEY VALUE`. Here those words are a namespace and a key, so in a loop that reads lines, the
+        // first put swallows all other lines. The key may be a secret then.
+        if !args.has_value() && input::is_offered() {
+            let note = "the value is all of standard input; to give one, use ";
+            invocation
+                .output
+                .note(hint![note, command("put NS KEY VALUE")]);
+        }
     }
     invocation.output.done(&args.record(reply))?;
     invocation.output.flush()?;
@@ -176,24 +183,6 @@ fn explain(error: Error) -> Failure {
             .with_other_hint("correct the value, or add --type text to store it as a string"),
         error => error.into(),
     }
-}
-
-/// Notes that the value came from stdin, if it did.
-///
-/// etcdctl takes `put KEY VALUE`. Here those words are a namespace and a key, so the value is read from stdin. In a loop
-/// that reads lines, the first put then swallows all other lines.
-fn note_swallowed_input(args: &Args, invocation: &Invocation) {
-    let has_value = args.value.is_some() || args.text.is_some() || args.file.is_some();
-    if has_value || !input::is_offered() {
-        return;
-    }
-
-    let (namespace, key) = (quote(&args.at.namespace), quote(&args.at.key));
-    invocation.output.note(hint![
-        format!("{namespace} is the namespace and {key} the key, so the value is all of standard input; "),
-        "to give a value, use ",
-        command("put NS KEY VALUE")
-    ]);
 }
 
 /// Reads all of stdin. It must not be empty, because the command before the pipe may have failed.

@@ -10,7 +10,7 @@ use common::{
 
 use crate::{
     args::bytes,
-    mistakes::folder::{self, Takes},
+    mistakes::folder,
     output::{
         Output,
         shell::{option, word},
@@ -94,7 +94,7 @@ impl<'a> Scope<'a> {
     /// Notes that the key is a folder, after a command has found no change of it.
     pub(super) async fn note_folder(&self, client: &Client, output: &Output) {
         if let Some(key) = self.key() {
-            folder::note(self.namespace, key, Takes::PastPrefix, client, output).await;
+            folder::note(self.namespace, key, client, output).await;
         }
     }
 

@@ -11,13 +11,14 @@ use common::{
     Client, Error,
     json::{self, Transaction},
     protocol::{ReportedWrite, WayBack},
-    types::{LeaseId, Lifetime, Operation, Txn, TxnReply, TxnResult},
+    types::{LeaseId, Lifetime, Operation, Txn, TxnReply, TxnResult, WatchTarget},
 };
 
 use super::{Invocation, notes, undo::offer::Written};
 use crate::{
     mistakes::{
         grant::{self, Need},
+        pattern::{self, CURRENT},
         typo,
     },
     output::{Exit, Failure, Record, Tone, Value, text::counted},
@@ -48,7 +49,7 @@ An operation is one of:
       also "prev": true
   {"delete_prefix": {"prefix": P}}
 
-A put keeps the type of its key, and fails the transaction if its value does not fit. To replace the type, delete the key before the put.
+A put keeps the type of its key, unless the transaction deletes that key first.
 
 Bytes that are not UTF-8 are base64, in key_b64, value_b64 and prefix_b64.
 
@@ -88,6 +89,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     })?;
     let client = invocation.connect().await?;
     let txn = &transaction.txn;
+    check_names(txn, &client).await?;
 
     let report = match client.write_reported(ReportedWrite::Txn(txn.clone())).await {
         Ok(report) => report,
@@ -131,6 +133,43 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     Ok(())
 }
 
+/// Returns the namespace of an operation, and its keys or its prefix.
+fn names(operation: &Operation) -> (&String, &[Bytes]) {
+    match operation {
+        Operation::Get(get) => (&get.namespace, slice::from_ref(&get.key)),
+        Operation::Put(put) => (&put.namespace, slice::from_ref(&put.key)),
+        Operation::Delete(delete) => (&delete.namespace, &delete.keys),
+        Operation::DeletePrefix(delete) => (&delete.namespace, slice::from_ref(&delete.prefix)),
+    }
+}
+
+/// Returns each name in the conditions and in both branches, with its namespace and its operation.
+fn all_names(txn: &Txn) -> Vec<(&String, &Bytes, Option<&Operation>)> {
+    let mut all = Vec::new();
+    for comparison in &txn.compare {
+        all.push((&comparison.namespace, &comparison.key, None));
+    }
+    for operation in txn.operations() {
+        let (namespace, names) = names(operation);
+        all.extend(names.iter().map(|name| (namespace, name, Some(operation))));
+    }
+    all
+}
+
+/// Refuses patterns and folders. A key that the transaction puts is literal, even if it does not exist yet.
+async fn check_names(txn: &Txn, client: &Client) -> Result<(), Failure> {
+    for (namespace, name, operation) in all_names(txn) {
+        let puts_it = |other: &Operation| matches!(other, Operation::Put(put) if put.key == name && put.namespace == *namespace);
+        let target = match operation {
+            Some(Operation::DeletePrefix(_)) => WatchTarget::Prefix(name.clone()),
+            _ if txn.operations().any(puts_it) => continue,
+            _ => WatchTarget::Key(name.clone()),
+        };
+        pattern::check(namespace, target, CURRENT, client).await?;
+    }
+    Ok(())
+}
+
 /// Adds the advice for a transaction to an error.
 async fn explain(error: Error, txn: &Txn, client: &Client) -> Failure {
     if matches!(error, Error::TypeMismatch { .. }) {
@@ -145,25 +184,11 @@ async fn explain(error: Error, txn: &Txn, client: &Client) -> Failure {
 
 /// Returns the keys that grants must cover. The cluster checks both branches, whichever runs.
 fn needs(txn: &Txn) -> Vec<Need<'_>> {
-    let mut needs = Vec::new();
-    for comparison in &txn.compare {
-        needs.push(Need::read(&comparison.namespace, &comparison.key));
-    }
-
-    for operation in txn.operations() {
-        match operation {
-            Operation::Get(get) => needs.push(Need::read(&get.namespace, &get.key)),
-            Operation::Put(put) => needs.push(Need::write(&put.namespace, &put.key)),
-            Operation::Delete(delete) => {
-                let keys = delete.keys.iter();
-                needs.extend(keys.map(|key| Need::write(&delete.namespace, key)));
-            }
-            Operation::DeletePrefix(delete) => {
-                needs.push(Need::write(&delete.namespace, &delete.prefix));
-            }
-        }
-    }
-    needs
+    let needs = all_names(txn).into_iter();
+    Vec::from_iter(needs.map(|(namespace, name, operation)| match operation {
+        None | Some(Operation::Get(_)) => Need::read(namespace, name),
+        Some(_) => Need::write(namespace, name),
+    }))
 }
 
 /// Returns the leases that either branch names.
@@ -183,13 +208,8 @@ fn leases(txn: &Txn) -> Vec<LeaseId> {
 fn print_way_back(txn: &Txn, reply: &TxnReply, way_back: &WayBack, invocation: &Invocation) {
     let (mut named, mut deleted) = (Vec::new(), 0);
     for (operation, result) in txn.ran(reply) {
-        let (namespace, keys) = match operation {
-            Operation::Get(_) => continue,
-            Operation::Put(put) => (&put.namespace, slice::from_ref(&put.key)),
-            Operation::Delete(delete) => (&delete.namespace, &delete.keys[..]),
-            Operation::DeletePrefix(delete) => (&delete.namespace, slice::from_ref(&delete.prefix)),
-        };
-        if *namespace != way_back.namespace {
+        let (namespace, keys) = names(operation);
+        if matches!(operation, Operation::Get(_)) || *namespace != way_back.namespace {
             continue;
         }
 
@@ -205,16 +225,12 @@ fn print_way_back(txn: &Txn, reply: &TxnReply, way_back: &WayBack, invocation: &
 }
 
 fn result((operation, result): (&Operation, &TxnResult)) -> Record {
-    let none = Bytes::new();
-    let (name, namespace, key) = match operation {
-        Operation::Put(put) => ("put", &put.namespace, &put.key),
-        Operation::Get(get) => ("get", &get.namespace, &get.key),
-        Operation::Delete(delete) => (
-            "delete",
-            &delete.namespace,
-            delete.keys.first().unwrap_or(&none),
-        ),
-        Operation::DeletePrefix(delete) => ("delete_prefix", &delete.namespace, &delete.prefix),
+    let (namespace, keys) = names(operation);
+    let name = match operation {
+        Operation::Put(_) => "put",
+        Operation::Get(_) => "get",
+        Operation::Delete(_) => "delete",
+        Operation::DeletePrefix(_) => "delete_prefix",
     };
 
     // `entry` is the entry that a get has read, or the previous one that a put or delete has returned.
@@ -234,7 +250,7 @@ fn result((operation, result): (&Operation, &TxnResult)) -> Record {
     Record::new()
         .field("operation", name)
         .field("namespace", namespace)
-        .field("key", key)
+        .field("key", keys.first())
         .tone(Tone::Accent)
         .field("result", text)
         .field("value", entry.map(|entry| &entry.value))

@@ -13,17 +13,14 @@ use common::{
     Client, Error, Rejection,
     client::{Start, Watch, WatchItem, WatchOptions},
     json::{change_type, time::date},
-    types::{Cursor, EventKind, PreviousValue, WatchTarget},
+    types::{Consistency, Cursor, EventKind, PreviousValue, WatchTarget},
 };
 use rustix::process::Signal;
 
 use super::{Invocation, history};
 use crate::{
     args::bytes,
-    mistakes::{
-        folder::{self, Takes},
-        typo,
-    },
+    mistakes::{pattern, typo},
     output::{
         self, Exit, Failure, Output, Record, Table, Tone, Value,
         text::{base64, counted, quote},
@@ -121,11 +118,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let output = &invocation.output;
     let client = invocation.connect().await?;
 
-    // A watch on a wrong name only stays silent, so point out the likely mistakes first.
+    // A watch on a wrong name would only stay silent. It needs no leader, so the check is a stale read.
+    let state = (None, Consistency::STALE);
+    pattern::check(&args.namespace, args.options().target, state, &client).await?;
     note_missing(&args.namespace, &client, output).await;
-    if let Some(key) = args.key.as_ref().filter(|key| folder::is_named_like(key)) {
-        folder::note(&args.namespace, key, Takes::Prefix, &client, output).await;
-    }
 
     let mut signals = Signals::listen()?;
     let mut follow = Follow::new(client.watch(args.options()), output);

@@ -110,7 +110,8 @@ pub(crate) struct AccessArgs {
         long,
         global = true,
         value_name = "HOST:PORT,...",
-        value_delimiter = ','
+        value_delimiter = ',',
+        value_parser = parse_endpoint
     )]
     endpoints: Vec<Endpoint>,
 
@@ -329,11 +330,18 @@ fn addresses(endpoints: &[Endpoint]) -> Vec<String> {
     Vec::from_iter(endpoints.iter().map(|endpoint| endpoint.address.clone()))
 }
 
+/// Parses an endpoint. The URL of a Redis client often ends in the default database, `/0`, which selects nothing.
+pub(crate) fn parse_endpoint(text: &str) -> Result<Endpoint, String> {
+    let is_redis = |url: &&str| url.starts_with("redis://") || url.starts_with("rediss://");
+    let url = text.trim().strip_suffix("/0").filter(is_redis);
+    url.unwrap_or(text).parse()
+}
+
 /// Parses the variable with the endpoints.
 fn parse_variable(text: &str) -> Result<Vec<Endpoint>, Failure> {
     // Skip empty parts, because a list that a script builds often ends with a comma.
     let listed = text.split(',').filter(|part| !part.trim().is_empty());
-    let endpoints = listed.map(str::parse::<Endpoint>);
+    let endpoints = listed.map(parse_endpoint);
     endpoints.collect::<Result<_, _>>().map_err(|message| {
         let message = format!("{ENDPOINTS_VARIABLE}: {message}");
         Failure::usage(message, "set it to HOST:PORT,... or unset it")
@@ -368,6 +376,21 @@ pub(crate) fn parse_token(text: &str, from: &str) -> Result<Token, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_url_may_name_only_the_default_database() {
+        let listed = parse_variable("redis://a:1/0,rediss://b/0").unwrap();
+        assert_eq!(addresses(&listed), ["a:1", "b:7420"]);
+        for wrong in [
+            "redis://a/1",
+            "redis://a/10",
+            "redis://a/1/0",
+            "http://a/0",
+            "a/0",
+        ] {
+            assert!(parse_endpoint(wrong).is_err(), "{wrong}");
+        }
+    }
 
     #[test]
     fn the_variable_lists_endpoints() {

@@ -20,8 +20,6 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum Takes {
     /// Nothing: it needs a key.
     Key,
-    /// It has `--prefix`.
-    Prefix,
     /// It has `--prefix`, and also finds keys that are deleted.
     PastPrefix,
 }
@@ -57,10 +55,8 @@ pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
 pub(crate) async fn named_by(namespace: &str, name: &[u8], client: &Client) -> Option<Bytes> {
     for separator in [b"/", b":"] {
         let folder = Bytes::from([name, separator].concat());
-        if first(namespace, &folder, Takes::Prefix, client)
-            .await
-            .is_some()
-        {
+        let found = first(namespace, &folder, Takes::Key, client).await;
+        if found.is_some() {
             return Some(folder);
         }
     }
@@ -70,7 +66,7 @@ pub(crate) async fn named_by(namespace: &str, name: &[u8], client: &Client) -> O
 /// Returns the folder with keys that a missing key names, with or without its separator.
 pub(crate) async fn instead_of(namespace: &str, key: &Bytes, client: &Client) -> Option<Bytes> {
     let find = async {
-        let first = first(namespace, key, Takes::Prefix, client).await?;
+        let first = first(namespace, key, Takes::Key, client).await?;
         if first == key {
             None
         } else if is_named_like(key) {
@@ -95,12 +91,9 @@ pub(crate) async fn hint(
     // The prefix `app` would also select `apple`.
     let prefix = first.get(..key.len() + usize::from(is_separator(next)))?;
     let (name, shown) = (argument(namespace, "NS"), argument(prefix, "PREFIX"));
-    let list = hint![command(format!("ls {name} {shown}")), " lists them"];
-    let select = format!("use{} instead of the key", option("prefix", prefix));
     let advice = match takes {
-        Takes::Key => list,
-        Takes::Prefix => hint![list, "; for all of them, ", select],
-        Takes::PastPrefix => select.into(),
+        Takes::Key => hint![command(format!("ls {name} {shown}")), " lists them"],
+        Takes::PastPrefix => format!("use{} instead of the key", option("prefix", prefix)).into(),
     };
     let (key, first) = (quote(key), quote(&first));
     let finding = format!("{key} is only the prefix of other keys, such as {first}; ");
@@ -130,33 +123,17 @@ async fn first(namespace: &str, prefix: &Bytes, takes: Takes, client: &Client) -
     }
 }
 
-/// Prints the hint for a key that a command has not found, although it succeeds.
-pub(crate) async fn note(
-    namespace: &str,
-    key: &Bytes,
-    takes: Takes,
-    client: &Client,
-    output: &Output,
-) {
+/// Prints the hint for a key without changes, although the command succeeds.
+pub(crate) async fn note(namespace: &str, key: &Bytes, client: &Client, output: &Output) {
     // A quiet script may well miss `job1` beside `job10`, but `jobs/` is a mistake.
     let is_mistake = is_named_like(key);
     if (is_mistake || !output.is_quiet())
-        && let Some(hint) = hint(namespace, key, takes, client).await
+        && let Some(hint) = hint(namespace, key, Takes::PastPrefix, client).await
     {
         match is_mistake {
             true => output.warn(hint),
             false => output.note(hint),
         }
-    }
-}
-
-/// Prints the hint for a read that accepts a missing key. Only the name can tell a mistake.
-pub(crate) async fn check(namespace: &str, key: &Bytes, client: &Client, output: &Output) {
-    if is_named_like(key)
-        && !output.is_quiet()
-        && let Some(hint) = hint(namespace, key, Takes::Key, client).await
-    {
-        output.note(hint);
     }
 }
 

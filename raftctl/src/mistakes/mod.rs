@@ -3,4 +3,5 @@
 pub(crate) mod creation;
 pub(crate) mod folder;
 pub(crate) mod grant;
+pub(crate) mod pattern;
 pub(crate) mod typo;

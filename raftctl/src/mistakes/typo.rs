@@ -1,4 +1,4 @@
-//! Points out misspelled namespaces, and keys that were meant as patterns.
+//! Points out misspelled namespaces.
 //!
 //! A write creates a missing namespace, so a typo could go unnoticed without a note. A guess lists all namespaces, so
 //! only a command that has not found its namespace makes one.
@@ -9,7 +9,7 @@ use common::{
 };
 use similar::get_close_matches;
 
-use crate::output::{Format, Output, command, error::argument, hint};
+use crate::output::Output;
 
 /// How similar two names must be, from 0 to 1.
 const SIMILARITY: f32 = 0.7;
@@ -37,23 +37,6 @@ pub(crate) async fn guess(name: &str, client: &Client) -> String {
 /// Notes that a write has created a namespace.
 pub(crate) fn note_created(name: &str, output: &Output) {
     output.note(format!("created namespace {name:?}"));
-}
-
-/// Tells people that a key or prefix that has matched nothing is not a pattern, if it looks like one.
-pub(crate) fn note_pattern(namespace: &str, typed: &[u8], output: &Output) {
-    if let Some(star) = typed.iter().position(|byte| *byte == b'*')
-        && output.format() == Format::Table
-    {
-        let mut list = format!("ls {}", argument(namespace, "NS"));
-        if star > 0 {
-            list += &format!(" {}", argument(&typed[..star], "PREFIX"));
-        }
-        output.note(hint![
-            "* is not a wildcard; ",
-            command(list),
-            " lists keys by their prefix"
-        ]);
-    }
 }
 
 #[cfg(test)]

@@ -304,10 +304,15 @@ impl Output {
 
     /// Prints what a question is about on stderr, even with `--quiet`.
     pub(crate) fn preview(&self, text: impl FnOnce(Style) -> String) {
-        to_stderr(&text(Style {
-            color: self.stderr_color,
-            ..Style::PLAIN
-        }));
+        // The user must see the exact values, so they are not redacted.
+        let color = self.stderr_color;
+        let _ = io::stderr().write_all(
+            text(Style {
+                color,
+                ..Style::PLAIN
+            })
+            .as_bytes(),
+        );
     }
 
     /// Prints a failure on stderr.
@@ -326,7 +331,7 @@ impl Output {
         if let Some(hint) = failure.hint() {
             text.push_str(&line(Tone::Accent, "hint:", &hint));
         }
-        to_stderr(&redact(&text));
+        to_stderr(&text);
     }
 
     /// Awaits work, with a spinner if it takes long.
@@ -363,7 +368,7 @@ pub(crate) fn warning(text: &str) {
 /// Prints a failure as a JSON object on stderr.
 pub(crate) fn print_json_failure(failure: &Failure) {
     if let Ok(line) = serde_json::to_string(&failure.record()) {
-        to_stderr(&format!("{}\n", text::escape_json(&redact(&line))));
+        to_stderr(&format!("{}\n", text::escape_json(&line)));
     }
 }
 
@@ -373,7 +378,7 @@ pub(crate) fn print_usage_error(error: &clap::Error) {
     let _ = anstream::stderr().write_all(text.as_bytes());
 }
 
-/// Writes in one piece. If stderr is closed, nobody can be told.
+/// Writes in one piece, without tokens and the passwords of URLs. If stderr is closed, nobody can be told.
 fn to_stderr(text: &str) {
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = io::stderr().write_all(redact(text).as_bytes());
 }

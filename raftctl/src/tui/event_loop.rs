@@ -122,7 +122,7 @@ async fn suspend() {
     rustix::process::kill_process(process, rustix::process::Signal::TSTP).ok();
 }
 
-/// Opens a text in the user's editor. Returns None if it equals the current value.
+/// Opens a text in the user's editor. Returns None if it is unchanged or empty.
 async fn edit_text(edit: Edit) -> Result<Option<Edit>, Failure> {
     let shown = edit.shown();
     let text = match Draft::edit(&edit.key, &shown).await? {

@@ -87,11 +87,12 @@ impl Edit {
         indented.map_or_else(|| text.clone(), Bytes::from)
     }
 
-    /// Takes the text from the editor, in the layout of the value. Returns None if it equals the value.
+    /// Takes the text from the editor, in the layout of the value. Returns None if it equals the value, or is
+    /// empty, which cancels an edit.
     pub(crate) fn with_text(self, text: Bytes) -> Option<Self> {
         let joined = OneLine::of(&self.original).and_then(|layout| layout.apply(&text));
-        let text = Some(joined.map_or(text, Bytes::from)).filter(|it| *it != self.original)?;
-        Some(Self {
+        let text = joined.map_or(text, Bytes::from);
+        (!text.is_empty() && text != self.original).then_some(Self {
             text: Some(text),
             ..self
         })

@@ -17,6 +17,9 @@ use table::{COMMAND_TIPS, COMPARE, EXEC, OPTION_TIPS, PREFIX_VALUE, SYNONYMS};
 
 const DASHED_VALUE: &str = "write a value that begins with a dash as --value=TEXT";
 
+/// The commands that have values among their arguments.
+const TAKE_VALUES: [&str; 2] = ["put|set|elect|register ...", "hll|bloom add|check ..."];
+
 /// Returns the command line that the user means, if it is safe to run.
 pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
     // `--local cluster status` is valid if that directory exists.
@@ -37,22 +40,32 @@ pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error
         error.remove(ContextKind::SuggestedArg);
     }
 
-    // An unknown word of a `put` may be its value, which must not reach a log. clap's own tip repeats the word.
-    let is_secret = error.kind() == ErrorKind::UnknownArgument && words.fit("put|set ...");
-    if let Some(tip) = known.or_else(|| is_secret.then(|| DASHED_VALUE.to_owned())) {
-        error.insert(
-            ContextKind::Suggested,
-            ContextValue::StyledStrs(vec![tip.into()]),
-        );
+    // A word that does not fit may be a secret, which must not reach a log. Only an option is repeated, unless it could
+    // be a value, too. clap's own tip would repeat it.
+    let is_stray = error.kind() == ErrorKind::UnknownArgument;
+    let is_option = context(&error, ContextKind::InvalidArg).starts_with('-');
+    let may_be_value =
+        is_stray && is_option && TAKE_VALUES.iter().any(|pattern| words.fit(pattern));
+
+    if let Some(tip) = known.or_else(|| may_be_value.then(|| DASHED_VALUE.to_owned())) {
+        let tips = ContextValue::StyledStrs(vec![tip.into()]);
+        error.insert(ContextKind::Suggested, tips);
     }
-    if is_secret {
-        error.insert(ContextKind::InvalidArg, ContextValue::String("...".into()));
+    let hidden = ContextValue::String("...".into());
+    if may_be_value || is_stray && !is_option {
+        error.insert(ContextKind::InvalidArg, hidden);
+    } else if error.kind() == ErrorKind::ValueValidation {
+        error.insert(ContextKind::InvalidValue, hidden);
     }
     error
 }
 
+fn context(error: &clap::Error, kind: ContextKind) -> String {
+    error.get(kind).map(ToString::to_string).unwrap_or_default()
+}
+
 fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
-    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let context = |kind| context(error, kind);
     let argument = context(ContextKind::InvalidArg);
     let watch_has_dashes =
         words.fit("watch ...") && words.arguments.iter().any(|word| word == "--");

@@ -183,7 +183,7 @@ pub(super) async fn run(
     }
 
     let source = Prefix {
-        client: config.startup.connect(invocation).await?,
+        client: args.connect(invocation).await?,
         namespace: args.namespace.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
     };

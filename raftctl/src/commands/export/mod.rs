@@ -15,13 +15,15 @@ use std::{
 
 use bytes::Bytes;
 use common::{
+    Client,
     json::export::Settings,
-    types::{Revision, WatchTarget},
+    types::{Consistency, Revision, WatchTarget},
 };
 
 use super::Invocation;
 use crate::{
     args::{PastArgs, bytes},
+    mistakes::pattern,
     operations::{export, transfer::OnConflict},
     output::{self, Failure, Output, Record, Value, shell::option, text::counted},
     redis_server::Server,
@@ -105,6 +107,15 @@ impl Args {
         Some((&self.namespace, prefix?))
     }
 
+    /// Connects, and refuses a pattern in the place of the prefix.
+    async fn connect(&self, invocation: &Invocation) -> Result<Client, Failure> {
+        let client = self.config.startup.connect(invocation).await?;
+        let prefix = WatchTarget::Prefix(self.prefix.clone().unwrap_or_default());
+        let state = (self.past.moment(), Consistency::Linearizable);
+        pattern::check(&self.namespace, prefix, state, &client).await?;
+        Ok(client)
+    }
+
     fn path(&self) -> Option<&Path> {
         self.file.as_deref().or(self.file_option.as_deref())
     }
@@ -180,7 +191,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
 
     let output = &invocation.output;
-    let client = args.config.startup.connect(invocation).await?;
+    let client = args.connect(invocation).await?;
     let mut settings = None;
     if args.settings {
         let space = client.describe_settings(&args.namespace, Default::default());

@@ -197,9 +197,12 @@ pub(crate) fn replace(mut command: Command) -> Failure {
 
 /// Returns the failure for a program that does not start, with the exit code that shells use.
 fn cannot_run(command: &Command, error: &io::Error) -> Failure {
+    // A shell would take `PW=secret` for a variable, so do not repeat its value.
+    let program = command.get_program().as_bytes();
+    let name = program.split_inclusive(|byte| *byte == b'=').next();
     let message = format!(
         "cannot run {}: {}",
-        quote(command.get_program().as_bytes()),
+        quote(name.unwrap_or_default()),
         reason(error)
     );
     let failure = |code| Failure::new(Exit(code), "exec_failed", message);

@@ -143,6 +143,7 @@ fn json_on_one_line_is_edited_with_indents_and_keeps_its_layout() {
         let shown = String::from_utf8(edit.shown().into()).unwrap();
         assert_eq!(shown.lines().count(), lines, "{shown}");
         assert!(edit.clone().with_text(edit.shown()).is_none(), "{original}");
+        assert!(edit.clone().with_text("".into()).is_none(), "{original}");
         let written = |text: String| edit.clone().with_text(text.into()).unwrap().text.unwrap();
         assert_eq!(
             written(shown.replace('1', "1.50")),

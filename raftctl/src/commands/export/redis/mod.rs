@@ -29,7 +29,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let output = &invocation.output;
     let on_conflict = args.on_conflict.unwrap_or(OnConflict::Fail);
-    let client = args.config.startup.connect(invocation).await?;
+    let client = args.connect(invocation).await?;
     let target = Target::open(server, on_conflict).await?;
 
     let bar = output.progress(None, "{spinner} {msg} {human_pos} keys  {elapsed}");
