@@ -16,9 +16,10 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::{Start, WatchItem, WatchOptions},
+    protocol::{MoveKey, Run, Step},
     types::{
         Consistency, CreateNamespace, Cursor, Delete, DeleteNamespace, DeletePrefix, Event,
-        EventKind, Put, Txn, WatchRequest, WatchTarget,
+        EventKind, KeyName, Put, Txn, WatchRequest, WatchTarget,
     },
 };
 use parking_lot::Mutex;
@@ -27,6 +28,7 @@ use tokio::task::JoinHandle;
 use crate::harness::{
     cluster::{Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, contents, wait_for, within},
     journal::{Load, NAMESPACE},
+    resp,
 };
 use http::Watcher;
 
@@ -540,4 +542,55 @@ async fn a_long_poll_of_a_single_member_lasts_as_long_as_requested() {
     assert!(began.elapsed() >= wait);
     let health = cluster.raftctl(0).run(&["health"]);
     assert_eq!(health.code, 0, "{}", health.text());
+}
+
+#[tokio::test]
+async fn a_move_is_a_delete_and_a_put_for_watches_and_a_rename_or_a_set_for_subscribers() {
+    let cluster = Cluster::single(&[]).await;
+    let client = cluster.direct(0).await;
+    let [mut subscriber, mut redis] = [0; 2].map(|_| resp::Client::connect(cluster.address(0)));
+    redis.run("SET a v; SELECT 2; SET other v; CONFIG SET notify-keyspace-events KA");
+    subscriber.run("PSUBSCRIBE __keyspace@*");
+    let start = Cursor::at(client.revision().await.expect("revision") + 1);
+    let [source, target] = ["default", "2"]
+        .map(|namespace| Collector::start(&client, everything(namespace, Start::At(start))));
+
+    // Move the key within its namespace, and then to another one.
+    let mut revisions = Vec::new();
+    for (from, (namespace, to)) in [("a", ("default", "b")), ("b", ("2", "c"))] {
+        let (from, to) = (KeyName::new("default", from), KeyName::new(namespace, to));
+        let run = Run {
+            compare: Vec::new(),
+            steps: vec![Step::Move(Box::new(MoveKey { from, to }))],
+            all_or_none: true,
+        };
+        revisions.push(client.write(run).await.expect("move").revision);
+    }
+
+    for notification in [
+        "0__:a rename_from",
+        "0__:b rename_to",
+        "0__:b del",
+        "2__:c set",
+    ] {
+        let expected = format!("[pmessage __keyspace@* __keyspace@{notification}]");
+        assert_eq!(subscriber.receive(), expected);
+    }
+
+    wait_for("both watches have the moves", async || {
+        (source.events().len() + target.events().len() >= 4).then_some(())
+    })
+    .await;
+    let events = [source.events(), target.events()].concat();
+    let seen = events
+        .into_iter()
+        .map(|event| (event.revision, event.kind, event.key, event.value));
+    let expected = [
+        (revisions[0], EventKind::Delete, "a", ""),
+        (revisions[0], EventKind::Put, "b", "v"),
+        (revisions[1], EventKind::Delete, "b", ""),
+        (revisions[1], EventKind::Put, "c", "v"),
+    ]
+    .map(|(revision, kind, key, value)| (revision, kind, Bytes::from(key), Bytes::from(value)));
+    assert_eq!(Vec::from_iter(seen), expected);
 }
