@@ -25,7 +25,7 @@ use super::{
     collection::Parts,
     read::{
         self, Sink,
-        record::{Dialect, Object, check_type, lifetime},
+        record::{Dialect, Object, check_type, lifetime, text_or_base64},
     },
 };
 use crate::output::{Failure, command, error::reason, hint, text::from_base64};
@@ -178,15 +178,12 @@ impl<R: BufRead> Reader<R> {
 
             // Empty text is the end of the input, because even a blank line has its line feed.
             if text.is_empty() {
-                let is_complete = !self.is_export || self.has_ended;
-                return match is_complete {
-                    true => Ok(()),
-                    false => {
-                        Err(self.invalid("the export is incomplete: its last line is missing"))
-                    }
-                };
+                if self.is_export && !self.has_ended {
+                    return Err(self.invalid("the export is incomplete: its last line is missing"));
+                }
+                return Ok(());
             }
-            if text.trim_ascii().is_empty() {
+            if is_blank {
                 continue;
             }
             if self.has_ended {
@@ -366,35 +363,23 @@ impl<R: BufRead> Reader<R> {
     /// Returns a block of the last Bloom filter.
     fn block(&self, line: &Line, bits: &str) -> Result<Item, Failure> {
         let (layer, block) = (line.layer.unwrap_or(0), line.block.unwrap_or(0));
-        let mut item = self.filter.clone();
         let bits = from_base64(bits).filter(|bits| bits.len() == BLOOM_BLOCK_BYTES);
-        if let (Some(item), Some(bits)) = (&mut item, bits)
+        if let (Some(mut item), Some(bits)) = (self.filter.clone(), bits.map(Bytes::from))
             && let Some(part) = &mut item.filter
             && let Some(shape) = part.filter.layers.get(usize::from(layer))
             && block < shape.blocks
         {
             item.line = self.line;
-            part.blocks.push(BloomBlock {
-                layer,
-                block,
-                bits: bits.into(),
-            });
-        } else {
-            item = None;
+            part.blocks.push(BloomBlock { layer, block, bits });
+            return Ok(item);
         }
-        item.ok_or_else(|| self.invalid("the block does not belong to the Bloom filter before it"))
+        Err(self.invalid("the block does not belong to the Bloom filter before it"))
     }
 
     fn convert(&self, line: Line) -> Result<Item, Failure> {
-        let bytes =
-            |name: &str, text: Option<Cow<str>>, base64: Option<String>| match (text, base64) {
-                (Some(text), None) => Ok(Bytes::from(text.into_owned())),
-                (None, Some(base64)) => match from_base64(&base64) {
-                    Some(bytes) => Ok(bytes.into()),
-                    None => Err(self.invalid(format!("`{name}_b64` is not base64"))),
-                },
-                _ => Err(self.invalid(format!("either `{name}` or `{name}_b64` is required"))),
-            };
+        let bytes = |name, text: Option<Cow<str>>, base64: Option<String>| {
+            text_or_base64(name, text, base64.as_deref()).map_err(|message| self.invalid(message))
+        };
         let key = bytes("key", line.key, line.key_b64)?;
 
         // Only a plain key has a value in this line. The blocks of a Bloom filter and the elements of a collection
@@ -421,6 +406,7 @@ impl<R: BufRead> Reader<R> {
         check_type(value_type, &value).map_err(|it| self.invalid(it))?;
         Ok(Item {
             value_type,
+            is_exported: self.is_export,
             lifetime,
             filter,
             ..Item::new(self.line, key, value)
@@ -610,6 +596,7 @@ pub(super) mod tests {
                 filter: filter.clone(),
                 blocks,
             }),
+            is_exported: true,
             ..Item::new(line, entry.key.clone(), entry.value.clone())
         };
         assert_eq!(

@@ -38,8 +38,16 @@ const MAX_LIST_BYTES: usize = 16 * MAX_DELETE_BYTES;
 /// The maximum number of blocks of a Bloom filter in a batch.
 const MAX_BLOCKS: usize = 500;
 
+/// What to do if a key exists, or comes twice in a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum OnConflict {
+    Skip,
+    Overwrite,
+    Fail,
+}
+
 /// A key to write.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Item {
     /// Its line in the input, or its number in a source without lines.
     pub(crate) line: u64,
@@ -48,6 +56,8 @@ pub(crate) struct Item {
     pub(crate) value_type: Option<ValueType>,
     /// Whether it comes from a document with types, where a value without one is a string.
     pub(crate) is_leaf: bool,
+    /// Whether it comes from an export as JSON lines, where a value without a type has none.
+    pub(crate) is_exported: bool,
     /// The stem of the outermost list that it belongs to: the start of the keys of the elements, such as `hosts/`.
     pub(crate) list: Option<Bytes>,
     /// A lease is one of etcd.
@@ -87,15 +97,7 @@ impl Item {
             line,
             key: key.into(),
             value: value.into(),
-            value_type: None,
-            is_leaf: false,
-            list: None,
-            lifetime: Lifetime::Default,
-            read_at: None,
-            filter: None,
-            collection: None,
-            is_repeat: false,
-            origin: None,
+            ..Self::default()
         }
     }
 
@@ -163,6 +165,7 @@ impl Item {
 }
 
 /// Groups items into batches that each fit into a transaction.
+#[derive(Default)]
 pub(crate) struct Batches {
     /// The maximum number of keys in a batch.
     limit: usize,
@@ -175,9 +178,7 @@ impl Batches {
     pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
-            batch: Vec::new(),
-            keys: HashSet::new(),
-            size: 0,
+            ..Self::default()
         }
     }
 

@@ -7,6 +7,7 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
+use bytes::Bytes;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
 
@@ -45,11 +46,52 @@ pub(crate) fn is_names_key(key: &[u8]) -> bool {
     key[..key.len().saturating_sub(8)].ends_with(NAMES.as_bytes())
 }
 
+/// Returns the stem of each folder above a key, and the name after it: `a/` and `0`, then `a/0/` and `b` for `a/0/b`.
+pub(crate) fn steps(key: &Bytes) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let names = key.split(|byte| *byte == b'/').skip(1);
+    let stems = folders_above(key).map(|folder| key.slice(..=folder.len()));
+    stems.zip(names.map(|name| key.slice_ref(name)))
+}
+
 /// Parses a name that may be the index of an element.
-pub(crate) fn index(name: &str) -> Option<usize> {
-    name.parse()
-        .ok()
-        .filter(|it: &usize| it.to_string() == name)
+pub(crate) fn index(name: impl AsRef<[u8]>) -> Option<usize> {
+    let name = str::from_utf8(name.as_ref()).ok()?;
+    let index: usize = name.parse().ok()?;
+    (index.to_string() == name).then_some(index)
+}
+
+/// The names of a folder. They make it a list if they count from 0 without a gap.
+///
+/// A key for [`Names`] has no number, so a folder that has one is a table.
+#[derive(Default)]
+pub(crate) struct Numbers {
+    pub(crate) has_words: bool,
+    has_zero: bool,
+    count: usize,
+    highest: usize,
+    latest: Option<usize>,
+}
+
+impl Numbers {
+    /// Adds a name. It counts once if it comes several times in a row, as it does in sorted keys.
+    pub(crate) fn add(&mut self, name: impl AsRef<[u8]>) {
+        let Some(index) = index(name) else {
+            self.has_words = true;
+            return;
+        };
+        self.has_zero |= index == 0;
+        self.count += usize::from(self.latest.replace(index) != Some(index));
+        self.highest = self.highest.max(index);
+    }
+
+    pub(crate) fn is_list(&self) -> bool {
+        self.suggest_list() && self.highest < self.count
+    }
+
+    /// Returns whether they are a list, or what deletes have left of one. Ids and status codes are far apart.
+    pub(crate) fn suggest_list(&self) -> bool {
+        self.has_zero && !self.has_words && self.highest < 2 * self.count
+    }
 }
 
 pub(crate) fn is_empty_container(value: &[u8]) -> bool {

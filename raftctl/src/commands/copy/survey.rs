@@ -16,14 +16,15 @@ use super::{
     source::{self, Event},
 };
 use crate::{
-    formats::{Item, read::excerpt, shape::folders_above},
+    formats::{Item, read::excerpt, shape::steps},
     mistakes::{folder, grant},
     operations::{
         state::first_keys,
         transfer::{
             OnConflict,
             check::{Check, Options},
-            etcd, lists,
+            etcd,
+            lists::{self, Finder},
             place::{self, Unit},
         },
     },
@@ -66,8 +67,6 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
         };
     }
 
-    job.patiently(check_lists(&survey, job)).await?;
-
     job.bar = output.progress(None, "{spinner} checking {human_pos} keys  {elapsed}");
     let job = &*job;
     let route = &job.route;
@@ -75,7 +74,6 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
     let options = Options {
         destination: &destination,
         on_conflict: job.args.on_conflict,
-        replace: false,
         dry_run: job.args.dry_run,
         skips_too_large: job.args.skip_unfit,
         allows_eviction: false,
@@ -97,7 +95,10 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
     }
 
     let keys_only = (job.is_move() && route.is_within_namespace()) || !check.limits_values();
+    let merges = job.args.on_conflict != OnConflict::Fail && !survey.is_vacant;
+    let may_mix_lists = route.is_prefix && merges && !job.args.skip_unfit;
     let mut table = Table::default();
+    let mut finder = Finder::new(client, &route.to.namespace);
     let take = async |event| {
         let Event::Batch(batch) = event else {
             return Ok(());
@@ -109,6 +110,9 @@ pub(super) async fn run(job: &mut Job<'_>) -> Result<Survey, Failure> {
             survey.add(item, exists, &mut check, job)?;
         }
         job.patiently(check.batch(&batch, &stored)).await?;
+        if may_mix_lists {
+            job.patiently(check_lists(&batch, &mut finder, job)).await?;
+        }
         job.bar.set_position(survey.keys);
         if job.args.dry_run {
             let records = Vec::from_iter(keys.map(|(item, exists)| row(item, exists, job)));
@@ -146,7 +150,7 @@ async fn is_safe(survey: &Survey, check: &Check<'_>, job: &Job<'_>) -> Result<bo
         && !job.args.dry_run
         && !job.route.is_nested()
         && to.name.len() <= from.name.len()
-        && (survey.is_vacant || job.args.on_conflict != OnConflict::Fail)
+        && (survey.is_vacant || job.args.on_conflict != OnConflict::Fail && job.args.skip_unfit)
         && check.admits_all(&to.name);
     // An etcd namespace may have larger values than others.
     Ok(is_safe && etcd::created(&from.namespace, job.client).await?.is_none())
@@ -284,33 +288,23 @@ fn check_nesting(survey: &Survey, job: &Job) -> Result<(), Failure> {
 }
 
 /// Refuses to mix two lists. Only the user knows whether numbered keys are one value, or have ids.
-async fn check_lists(survey: &Survey, job: &Job<'_>) -> Result<(), Failure> {
-    let (route, rule) = (&job.route, job.args.on_conflict);
-    if !route.is_prefix || survey.is_vacant || rule == OnConflict::Fail || job.args.skip_unfit {
-        return Ok(());
-    }
+async fn check_lists(
+    batch: &[Item],
+    finder: &mut Finder<'_>,
+    job: &Job<'_>,
+) -> Result<(), Failure> {
+    let (route, root) = (&job.route, &job.route.to.name);
+    let names = batch.iter().flat_map(|item| steps(&item.key));
+    let firsts = names.filter(|(stem, name)| name == "0" && stem.len() >= root.len());
+    let stems = firsts.map(|(stem, _)| stem).collect();
 
-    // Find the stems of the lists in the destination by their first elements.
-    let stems_of = |key: &[u8]| {
-        let stems = folders_above(key).map(|folder| key.split_at(folder.len() + 1));
-        let stems = stems.filter(|(stem, rest)| {
-            stem.len() >= route.to.name.len() && matches!(rest, [b'0'] | [b'0', b'/', ..])
-        });
-        Vec::from_iter(stems.map(|(stem, _)| Bytes::copy_from_slice(stem)))
-    };
-    let firsts = match keys_where(&route.to, |entry| !stems_of(&entry.key).is_empty(), job).await {
-        Err(error) if is_left_to_check(&error) => BTreeSet::new(),
-        firsts => firsts?,
-    };
-
-    for stem in BTreeSet::from_iter(firsts.iter().flat_map(|key| stems_of(key))) {
-        let new = lists::read(job.client, &route.from.namespace, route.old_key(&stem)).await?;
-        let old = lists::read(job.client, &route.to.namespace, stem.clone()).await?;
-        let Some((new, old)) = new.zip(old) else {
+    for (stem, old) in finder.find(root, stems).await? {
+        let source = route.old_key(&stem);
+        let Some(new) = lists::read(job.client, &route.from.namespace, &source).await? else {
             continue;
         };
 
-        let mixes = match rule {
+        let mixes = match job.args.on_conflict {
             // An interrupted copy has left a part of the same list, and `skip` completes it.
             OnConflict::Skip => {
                 new.keys().any(|key| !old.contains_key(key))

@@ -3,7 +3,6 @@
 //! The cluster renames each key of a move, so its contents need not be read.
 
 use common::{
-    ErrorCode,
     protocol::Retention,
     types::{Entry, KeyName},
 };
@@ -23,10 +22,7 @@ use crate::{
     operations::transfer::{
         Action, Change, Guard, OnConflict, Outcome, Rules, Writer, place::Unit,
     },
-    output::{
-        Exit, Failure, Hint,
-        text::{counted, grouped},
-    },
+    output::{Failure, Hint},
     system::signals::Signals,
 };
 
@@ -162,11 +158,7 @@ impl Transfer<'_> {
             OnConflict::Skip | OnConflict::Fail => Guard::ABSENT,
         };
         let source = KeyName::new(&route.from.namespace, route.old_key(&item.key));
-        Change {
-            item,
-            action: Action::Rename(source),
-            guard,
-        }
+        Change::new(item, Action::Rename(source), guard)
     }
 
     /// Returns how to revert the writes.
@@ -194,18 +186,8 @@ impl Transfer<'_> {
 
     /// Returns a clause such as "moved 12 keys, skipped 3".
     fn describe(&self) -> String {
-        let (verb, progress) = (self.job.verb, self.writer.progress());
-        let mut text = format!("{} {}", verb.past(), counted(progress.written, "key"));
-        if self.skipped > 0 {
-            text += &format!(", skipped {}", grouped(self.skipped));
-        }
-        if progress.is_in_doubt() {
-            text += "; the last transaction may be stored";
-        }
-        if let Some(remains) = self.writer.remains() {
-            text += &format!("; {remains}");
-        }
-        text
+        self.writer
+            .describe(self.job.verb.past(), self.skipped, None)
     }
 
     /// Returns how to continue after an interruption.
@@ -224,15 +206,13 @@ impl Transfer<'_> {
             return failure;
         }
 
-        let is_in_doubt = self.writer.progress().is_in_doubt();
-        let (exit, code) = match is_in_doubt {
-            true => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
-            false => (failure.exit(), failure.code()),
-        };
-        let hint = failure.hint().filter(|_| !is_in_doubt);
+        let progress = self.writer.progress();
+        let hint = failure.hint().filter(|_| !progress.is_in_doubt());
         let mut lines = vec![hint.unwrap_or_else(|| self.resumption().into())];
         lines.extend(offer.map(|offer| offer.text.clone().into()));
         let message = format!("{}; {}", failure.cause(), self.describe());
-        Failure::new(exit, code, message).with_hint(Hint::lines(lines))
+        progress
+            .retell(&failure, message)
+            .with_hint(Hint::lines(lines))
     }
 }

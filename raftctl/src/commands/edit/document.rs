@@ -11,14 +11,14 @@ use common::types::{Entry, ValueType};
 use super::{origins::Origins, types};
 use crate::{
     formats::{
-        Item,
-        read::{self, Event, Format, Options, Rule, Sink, excerpt},
+        Item, OnConflict,
+        read::{self, Event, Format, Options, Sink, excerpt},
         shape::{folders_above, is_names_key},
         write::yaml,
     },
-    operations::transfer::plan::{Plan, Wanted},
+    operations::transfer::plan::{Plan, Wanted, reason_to_spare},
     output::{Exit, Failure},
-    waiting::prefix::{State, is_plain},
+    waiting::prefix::State,
 };
 
 /// The new value of each key. `None` deletes it.
@@ -133,7 +133,7 @@ impl Document {
     /// If the document of these settings cannot be read back.
     pub(super) fn new(settings: Settings) -> Result<Self, Failure> {
         let text = settings.text(&Changes::new());
-        let (values, _) = parse(text.as_bytes(), &settings.prefix).map_err(|failure| {
+        let values = parse(text.as_bytes(), &settings.prefix).map_err(|failure| {
             let message = format!("the keys do not form one YAML document ({failure})");
             Failure::new(Exit::ERROR, "key_refused", message)
                 .with_hint("choose a longer --prefix, or edit one key at a time")
@@ -146,19 +146,15 @@ impl Document {
         })
     }
 
-    /// Returns what the user has changed, and the warnings about the text.
+    /// Returns what the user has changed.
     ///
     /// # Errors
     /// If the text is invalid, has a value that does not fit its type, or names a key that the document omits.
-    pub(super) fn changes(&self, text: &[u8]) -> Result<(Changes, Vec<String>), Failure> {
-        let (mut wanted, warnings) = parse(text, &self.settings.prefix)?;
+    pub(super) fn changes(&self, text: &[u8]) -> Result<Changes, Failure> {
+        let mut wanted = parse(text, &self.settings.prefix)?;
         let origins = origins(&self.values, &wanted);
-        types::keep(
-            &mut wanted,
-            &self.values,
-            &origins,
-            &String::from_utf8_lossy(text),
-        )?;
+        let text = String::from_utf8_lossy(text);
+        types::keep(&mut wanted, &self.values, &origins, &text)?;
 
         let mut changes = self.settings.import(wanted, &origins);
         let keys = changes.keys().chain(self.untouched.keys());
@@ -177,13 +173,8 @@ impl Document {
             }
 
             // The document shows neither that a string is marked as one, nor that a table is a hash.
-            let origin = origins
-                .get(&item.key)
-                .and_then(|path| self.settings.content(path));
-            let kept = |(old, stored): (&Bytes, Option<ValueType>)| {
-                stored.or(ValueType::of_changed_string(old, &item.value))
-            };
-            match origin.and_then(kept) {
+            let path = origins.get(&item.key);
+            match path.and_then(|path| self.settings.content(path)?.1) {
                 Some(ValueType::Hash) if !ValueType::Hash.admits(&item.value) => {
                     let hint = "a hash needs a field, and its fields are text, so put a number or a boolean in quotes";
                     return Err(types::lost(item, "hash").with_hint(hint));
@@ -193,7 +184,7 @@ impl Document {
                 _ => {}
             }
         }
-        Ok((changes, warnings))
+        Ok(changes)
     }
 }
 
@@ -210,10 +201,8 @@ pub(super) fn is_blank(text: &[u8]) -> bool {
 }
 
 fn reason_to_hide(entry: &Entry, prefix: &[u8]) -> Option<&'static str> {
-    if entry.lease.is_some() {
-        Some("it has a lease, so a running program owns it")
-    } else if !is_plain(entry) {
-        Some("it is a collection or a sketch")
+    if let Some(reason) = reason_to_spare(entry) {
+        Some(reason)
     } else if str::from_utf8(&entry.key[prefix.len()..]).is_err() {
         Some("its name is not UTF-8")
     } else if str::from_utf8(&entry.value).is_err() {
@@ -237,27 +226,25 @@ fn unit(key: &Bytes) -> Bytes {
     key.slice(..end.unwrap_or(key.len()))
 }
 
-/// Reads a text as `import --replace` does. Returns its keys and the warnings.
-fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> {
+/// Reads a text as `import --replace` does.
+fn parse(text: &[u8], prefix: &Bytes) -> Result<Wanted, Failure> {
     const BATCH: usize = 1000;
 
-    // Collect the keys and the warnings. The names in the document lack the prefix, so add it.
-    let (mut wanted, mut warnings) = (Wanted::new(), Vec::new());
+    // The names in the document lack the prefix, so add it.
+    let mut wanted = Wanted::new();
     let mut send = |event| {
-        match event {
-            Event::Batch(batch) => wanted.extend(batch.into_iter().map(|item| {
+        if let Event::Batch(batch) = event {
+            wanted.extend(batch.into_iter().map(|item| {
                 let key = Bytes::from([&prefix[..], &item.key].concat());
                 (key.clone(), Item { key, ..item })
-            })),
-            Event::Warning(text) => warnings.push(text),
-            _ => {}
+            }));
         }
         true
     };
 
     let options = Options {
         format: Some(Format::Yaml),
-        repeats: Some(Rule::Refuse),
+        repeats: Some(OnConflict::Fail),
         ..Options::default()
     };
     let read = Sink::run(BATCH, &mut send, |sink| {
@@ -267,7 +254,7 @@ fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> 
     });
 
     match read {
-        Ok(()) => Ok((wanted, warnings)),
+        Ok(()) => Ok(wanted),
         // A key is repeated. Replace the hint of the import, because it names options that an edit lacks.
         Err(failure) if failure.code() == "exists" => {
             let failure = Failure::new(Exit::ERROR, "invalid_input", failure.to_string());

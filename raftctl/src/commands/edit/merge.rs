@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::document::{Changes, Settings};
+use crate::formats::shape::{index, steps};
 
 /// The changes of the user that the current keys lack.
 #[derive(Default)]
@@ -48,7 +49,7 @@ pub(super) fn merge(changes: &Changes, seen: &Settings, now: &Settings) -> Merge
     let (conflicts, clean) = missing.into_iter().partition(|(key, _)| {
         now.hidden.contains_key(key)
             || seen.content(key) != now.content(key)
-            || elements(key).any(|(list, _)| lists.contains(list))
+            || elements(key).any(|(list, _)| lists.contains(&list))
     });
     Merged { clean, conflicts }
 }
@@ -61,7 +62,7 @@ fn contested_lists<'a>(
     changes: &'a Changes,
     seen: &'a Settings,
     now: &'a Settings,
-) -> BTreeSet<&'a [u8]> {
+) -> BTreeSet<Bytes> {
     let keys = |settings: &'a Settings| settings.shown.entries.iter().map(|entry| &entry.key);
     let kept = keys(seen).filter(|key| !changes.contains_key(*key));
     let written = changes.values().flatten().map(|item| &item.key);
@@ -70,7 +71,7 @@ fn contested_lists<'a>(
         .chain(keys(now))
         .filter(|key| seen.content(key) != now.content(key));
     let sides = [(indexes(changes.keys()), ours), (indexes(changed), theirs)];
-    let is_contested = |list: &[u8], old: &BTreeSet<usize>| {
+    let is_contested = |list: &Bytes, old: &BTreeSet<usize>| {
         let edits = sides.each_ref().map(|(touched, after)| {
             let length = after.get(list).map_or(0, BTreeSet::len);
             Some(ListEdit::of(touched.get(list)?, old.len(), length))
@@ -90,19 +91,15 @@ fn contested_lists<'a>(
 }
 
 /// Returns the numbers below each folder of these keys.
-fn indexes<'a>(keys: impl Iterator<Item = &'a Bytes>) -> BTreeMap<&'a [u8], BTreeSet<usize>> {
+fn indexes<'a>(keys: impl Iterator<Item = &'a Bytes>) -> BTreeMap<Bytes, BTreeSet<usize>> {
     let mut indexes = BTreeMap::<_, BTreeSet<_>>::new();
-    for (list, index) in keys.flat_map(|key| elements(key)) {
+    for (list, index) in keys.flat_map(elements) {
         indexes.entry(list).or_default().insert(index);
     }
     indexes
 }
 
-/// Returns each name in a key that is a number, after its folder: `hosts` and 2 for `hosts/2/port`.
-fn elements(key: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
-    let slashes = (0..key.len()).filter(|at| key[*at] == b'/');
-    slashes.filter_map(|at| {
-        let name = key[at + 1..].split(|byte| *byte == b'/').next()?;
-        Some((&key[..at], str::from_utf8(name).ok()?.parse().ok()?))
-    })
+/// Returns each name in a key that is a number, after its stem: `hosts/` and 2 for `hosts/2/port`.
+fn elements(key: &Bytes) -> impl Iterator<Item = (Bytes, usize)> {
+    steps(key).filter_map(|(stem, name)| Some((stem, index(name)?)))
 }

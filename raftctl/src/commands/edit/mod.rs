@@ -80,16 +80,10 @@ impl Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let namespace = args.namespace.clone();
+    let prefix = args.prefix.clone().unwrap_or_default();
     match args.key.clone() {
         Some(key) => edit_key(&KeyArgs { namespace, key }, invocation).await,
-        None => {
-            prefix::run(
-                &namespace,
-                &args.prefix.clone().unwrap_or_default(),
-                invocation,
-            )
-            .await
-        }
+        None => prefix::run(&namespace, &prefix, invocation).await,
     }
 }
 
@@ -125,15 +119,14 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
         }
 
         let original = text(namespace, key, base.as_ref())?;
-        let Some((draft, value_type)) = edit_value(at, &original, old_type, invocation).await?
-        else {
+        let Some(draft) = edit_value(at, &original, old_type, invocation).await? else {
             let written = base.map(|base| (base.revision, base.version));
             let text = "unchanged: nothing was written".to_owned();
             return output.done_as(&record(false, written), text);
         };
 
         let kept = |base: &Entry| ValueType::of_changed_string(&base.value, &draft.text);
-        let value_type = value_type.or(base.as_ref().and_then(kept));
+        let value_type = old_type.or(base.as_ref().and_then(kept));
         let condition = match &base {
             Some(entry) => Condition::Revision(entry.revision),
             None => Condition::Absent,
@@ -162,13 +155,13 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
     }
 }
 
-/// Lets the user edit a value until it fits its type. Returns the text and its type, or `None` if it is unchanged or empty.
+/// Lets the user edit a value until it fits its type. Returns the text, or `None` if it is unchanged or empty.
 async fn edit_value(
     at: &KeyArgs,
     original: &[u8],
     stored: Option<ValueType>,
     invocation: &Invocation,
-) -> Result<Option<(Draft, Option<ValueType>)>, Failure> {
+) -> Result<Option<Draft>, Failure> {
     let Some(mut draft) = Draft::edit(&at.key, original).await? else {
         return Ok(None);
     };
@@ -176,7 +169,7 @@ async fn edit_value(
     // An empty file cancels the edit, as with a prefix.
     while draft.text != original && !draft.text.is_empty() {
         let Some(problem) = misfit(original, stored, &draft.text) else {
-            return Ok(Some((draft, stored)));
+            return Ok(Some(draft));
         };
         let name = arguments(&at.namespace, &at.key);
         let put = command(format!("put {name} --file FILE --type text --keep-ttl"));
@@ -260,14 +253,8 @@ async fn correct(
 ) -> Result<(), Failure> {
     let message = format!("{failure}; nothing was written");
     let failure = failure.with_message(message);
-    offer_editor(
-        "Edit the file again?",
-        failure,
-        Record::new(),
-        draft,
-        invocation,
-    )
-    .await?;
+    let question = "Edit the file again?";
+    offer_editor(question, failure, Record::new(), draft, invocation).await?;
     draft.reopen().await
 }
 

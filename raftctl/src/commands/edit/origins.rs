@@ -135,12 +135,8 @@ impl Place<'_> {
     /// Returns all parts below this one. Each comes before its own parts.
     fn descendants(&self) -> Vec<Self> {
         let mut all = Vec::new();
-        for child in self
-            .tree
-            .children
-            .keys()
-            .filter_map(|name| self.child(name))
-        {
+        let names = self.tree.children.keys();
+        for child in names.filter_map(|name| self.child(name)) {
             let below = child.descendants();
             all.push(child);
             all.extend(below);

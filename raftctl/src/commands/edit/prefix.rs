@@ -25,7 +25,7 @@ use crate::{
         plan::{Difference, Plan},
     },
     output::{
-        self, Exit, Failure, Record, Table, Tone, Value,
+        Exit, Failure, Record, Table, Tone, Value,
         shell::{option, word},
         text::{counted, quote},
     },
@@ -82,14 +82,13 @@ impl Edit<'_> {
                 return self.unchanged("the file is empty");
             }
 
-            let (changes, warnings) = match document.changes(&draft.text) {
-                Ok(read) => read,
+            let changes = match document.changes(&draft.text) {
+                Ok(changes) => changes,
                 Err(failure) => {
                     super::correct(failure, &mut draft, self.invocation).await?;
                     continue;
                 }
             };
-            warnings.iter().for_each(|text| output::warning(text));
 
             let (merged, now) = match self.write(&changes, &document.settings).await? {
                 Outcome::Unchanged => {

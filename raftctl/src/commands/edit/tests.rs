@@ -72,7 +72,7 @@ fn keys_that_an_import_would_rewrite_are_not_touched() {
     ] {
         let document = Document::new(settings(keys)).unwrap();
         let text = document.settings.text(&Changes::new()) + "new: 1\n";
-        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        let changes = document.changes(text.as_bytes()).unwrap();
         assert_eq!(words(&changes), "new:=1", "{keys}");
     }
 }
@@ -87,7 +87,7 @@ fn an_edit_changes_values_types_and_objects() {
         ("a=1 leased=1", "{}", "-a"),
     ] {
         let document = Document::new(settings(keys)).unwrap();
-        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        let changes = document.changes(text.as_bytes()).unwrap();
         assert_eq!(words(&changes), expected);
     }
 }
@@ -120,7 +120,7 @@ fn a_setting_keeps_its_type_with_a_new_value_or_place() {
         ),
     ] {
         let document = Document::new(settings(keys)).unwrap();
-        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        let changes = document.changes(text.as_bytes()).unwrap();
         assert_eq!(words(&changes), expected, "{keys} as {text}");
     }
 }
@@ -224,7 +224,7 @@ fn only_what_both_have_changed_is_a_conflict() {
         ("u/7=a u/9=b", "u: {'9': b}", "u/7=a u/9=t", "-u/7", ""),
     ] {
         let document = Document::new(settings(seen)).unwrap();
-        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        let changes = document.changes(text.as_bytes()).unwrap();
         let merged = merge(&changes, &document.settings, &settings(now));
         let found = [words(&merged.clean), words(&merged.conflicts)];
         assert_eq!(found, [clean, conflicts], "{text} beside {now}");
@@ -248,7 +248,7 @@ fn a_ttl_moves_with_its_setting() {
         let mut now = settings("a/0=x a/1=y a/2=z");
         now.shown.entries[1].ttl = Some(Duration::from_secs(10));
         let document = Document::new(now).unwrap();
-        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+        let changes = document.changes(text.as_bytes()).unwrap();
 
         let (changes, doubt) = follow(changes, &document.settings);
         assert_eq!(doubt.is_some(), text.contains("new"), "{text}");

@@ -160,7 +160,7 @@ impl Format {
             Self::Yaml if config.nested => yaml::nested(pairs, types),
             Self::Json => json::write(pairs),
             Self::Yaml => yaml::write(pairs),
-            Self::Csv => csv::write(pairs)?,
+            Self::Csv => csv::write(pairs),
             Self::Dir => return Ok(dir::write(pairs).map(Content::Files)),
         };
         Ok(text.map(Content::Text))
@@ -311,22 +311,12 @@ impl Target<'_> {
             ));
         }
 
-        let names = state
-            .entries
-            .iter()
-            .map(|entry| &entry.key[removed.len()..]);
-        for (folder, first) in tree::gaps(names.filter_map(|name| str::from_utf8(name).ok())) {
-            let folder = quote([removed, folder.as_bytes()].concat());
-            if first == 0 {
-                return Err(inexact(
-                    format!("the list {folder} has a gap, so it would become a map"),
-                    "make it a list again with `raftctl edit NS --prefix PREFIX`",
-                ));
-            }
-
-            // Ids often count from 1, so this may well be a map.
-            output::warning(&format!(
-                "{folder} has no element 0, so it is a map and no list"
+        let keys = state.entries.iter().map(|entry| &entry.key);
+        if let Some(stem) = tree::list_with_gap(keys.map(|key| key.slice(removed.len()..))) {
+            let list = quote([removed, &stem].concat());
+            return Err(inexact(
+                format!("the list {list} has a gap, so it would become a map"),
+                "make it a list again with `raftctl edit NS --prefix PREFIX`",
             ));
         }
         Ok(())

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use common::{Error, ErrorCode};
 
 use crate::{
-    formats::Batches,
+    formats::{Batches, Item},
     operations::transfer::{
-        Action, Change, Outcome, Report, Rules, Writer,
+        Action, Change, Guard, Outcome, Report, Rules, Writer,
         plan::{Difference, Plan},
     },
     output::Output,
@@ -31,11 +31,10 @@ pub(super) async fn apply(
     let count = changes.len();
 
     // The first attempt also requires that the other keys are still as they were.
-    changes.extend(
-        plan.unchanged
-            .iter()
-            .map(|old| Change::of_read(Action::Keep, old)),
-    );
+    for old in &plan.unchanged {
+        let key = Item::new(0, old.key.clone(), "");
+        changes.push(Change::new(key, Action::Keep, Guard::unchanged(Some(old))));
+    }
     match writer.write_together(&changes).await {
         Err(error) if error.code() == ErrorCode::TooLarge => changes.truncate(count),
         has_held => return has_held,

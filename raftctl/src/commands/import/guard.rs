@@ -35,7 +35,14 @@ pub(super) async fn check(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     if since > now && now > 0 {
-        return Err(future_revision(since, now));
+        let message = format!("revision {since} is in the future; the cluster is at {now}");
+        let code = ErrorCode::FutureRevision.as_str();
+        let hint = hint![
+            "pass the revision that ",
+            command("export"),
+            " has printed for this cluster"
+        ];
+        return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
     }
 
     let scope = word(&prefix.namespace) + &option("prefix", &prefix.prefix);
@@ -67,7 +74,9 @@ pub(super) async fn check(
     let removed = removed(prefix, since, now).await;
     let removed = removed.map_err(|error| unknown(first.key, since, error, &edit))?;
 
-    let mut names = added.iter().flat_map(|change| key_and_folders(change.key));
+    // A nested export unfolds an object into keys. So the deleted key that had the value of `a/b/c` may also be `a/b`.
+    let keys = added.iter().map(|change| &change.key[..]);
+    let mut names = keys.flat_map(|key| folders_above(key).chain([key]));
     match names.find_map(|name| removed.get_key_value(name)) {
         Some((key, revision)) => Err(reverts(key, "deleted", *revision)),
         None => Ok(()),
@@ -106,13 +115,6 @@ fn conflict(message: String) -> Failure {
     Failure::new(Exit::PRECONDITION, "changed_since", message)
 }
 
-/// Returns the folders above a key, and the key: `a`, `a/b` and `a/b/c` for `a/b/c`.
-///
-/// A nested export unfolds an object into keys. So the deleted key that had the value of `a/b/c` may be any of these.
-fn key_and_folders(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    folders_above(key).chain([key])
-}
-
 /// Returns the keys that existed at one revision and are gone at another, with the revisions that removed them.
 async fn removed(
     prefix: &Prefix,
@@ -129,17 +131,6 @@ async fn removed(
         }
     }
     Ok(removed)
-}
-
-/// Returns the failure for a revision `since` that the cluster has not reached.
-fn future_revision(since: Revision, now: Revision) -> Failure {
-    let message = format!("revision {since} is in the future; the cluster is at {now}");
-    let code = ErrorCode::FutureRevision.as_str();
-    Failure::new(Exit::PRECONDITION, code, message).with_hint(hint![
-        "pass the revision that ",
-        command("export"),
-        " has printed for this cluster"
-    ])
 }
 
 /// Returns the failure for a key that may be new or deleted, because the history cannot be read.

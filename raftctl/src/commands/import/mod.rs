@@ -18,7 +18,7 @@ use self::{
     source::{Reader, Source},
     write::Import,
 };
-use super::Invocation;
+use super::{Invocation, undo::offer::Written};
 use crate::{
     args::bytes,
     cluster,
@@ -160,7 +160,6 @@ impl Args {
         Options {
             destination,
             on_conflict: self.rule(),
-            replace: self.replace,
             dry_run: self.dry_run,
             skips_too_large: self.skip_unfit && !self.replace,
             splits_binary: unit == Unit::Key,
@@ -228,7 +227,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         skips_unfit: args.skip_unfit,
         leases: leases.unwrap_or_default().into(),
     };
-    let mut reader = source.start(args, target, output);
+    let mut reader = source.read(args, target, true, output);
     let mut import = Import::new(&client, args, &reader);
     let pause = import.writer.pause();
     let work = async {
@@ -279,7 +278,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let (progress, has_written) = (import.writer.progress(), import.writer.has_written());
 
-    if import.has_created_namespace() {
+    if import.configured.is_some() || progress.created_namespace {
         typo::note_created(&args.namespace, output);
     }
 
@@ -310,7 +309,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         info.description = Some(created.space.clone());
     }
     let way_back = info.map(|info| info.way_back(&args.namespace));
-    let written = import.written();
+    let written = Written::of(&args.namespace, progress);
     let offer = written.map(|written| written.offer(way_back.as_ref(), invocation.program()));
 
     match ended {
@@ -323,35 +322,25 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Err(caught.into());
         }
         Err(failure) => {
-            let (exit, code) = match progress.is_in_doubt() {
-                true => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
-                false => (failure.exit(), failure.code()),
-            };
             let cause = match has_written {
                 true => failure.cause(),
                 false => failure.to_string(),
             };
             let message = format!("{name}, {cause}; {}", import.stored());
-            let mut hint = match failure.hint() {
-                Some(hint) if code == "invalid_input" && progress.written > 0 => {
-                    hint![hint, ", then ", resume]
-                }
-                // The same command would now stop at the keys that are stored.
-                Some(hint)
-                    if exit == Exit::LIMIT
-                        && progress.written > 0
-                        && args.rule() == OnConflict::Fail =>
-                {
-                    hint![hint, "; then ", resume]
-                }
-                Some(hint) if !progress.is_in_doubt() => hint,
-                _ if !has_written => Hint::default(),
-                _ => resume.into(),
+
+            // After its remedy, the same command would stop at the keys that are stored.
+            let meets_own_keys = progress.written > 0
+                && args.rule() == OnConflict::Fail
+                && (failure.code() == "invalid_input" || failure.exit() == Exit::LIMIT);
+            let hint = match failure.hint().filter(|_| !progress.is_in_doubt()) {
+                Some(hint) if meets_own_keys => hint![hint, "; then ", resume],
+                Some(hint) => hint,
+                None if has_written => resume.into(),
+                None => Hint::default(),
             };
-            if let Some(offer) = offer {
-                hint = Hint::lines([hint, offer.text.into()]);
-            }
-            return Err(Failure::new(exit, code, message).with_hint(hint));
+            let way_back = offer.map(|offer| offer.text.into());
+            let hint = Hint::lines([hint].into_iter().chain(way_back));
+            return Err(progress.retell(&failure, message).with_hint(hint));
         }
     }
     let record = Record::new()

@@ -83,13 +83,8 @@ async fn exists(
         space => space.map_err(refused)?,
     };
 
-    let refusal = |message: String| {
-        Failure::new(
-            Exit::PRECONDITION,
-            ErrorCode::NamespaceExists.as_str(),
-            message,
-        )
-    };
+    let code = ErrorCode::NamespaceExists.as_str();
+    let refusal = |message: String| Failure::new(Exit::PRECONDITION, code, message);
     if space.is_etcd != settings.etcd {
         let message = match settings.etcd {
             true => format!("the export is of an etcd namespace, and {name:?} is not one"),
@@ -202,14 +197,8 @@ fn listed(settings: &Settings) -> String {
 
 fn refused(error: Error) -> Failure {
     let failure = Failure::from(error);
-    let hint = failure.hint().unwrap_or_default();
-    failure
-        .retold(format!(
-            "its settings cannot be applied: {}",
-            failure.cause()
-        ))
-        .with_hint(Hint::lines([
-            hint,
-            "an export without --settings has only the keys".into(),
-        ]))
+    let message = format!("its settings cannot be applied: {}", failure.cause());
+    let other_way = "an export without --settings has only the keys".into();
+    let hint = Hint::lines([failure.hint().unwrap_or_default(), other_way]);
+    failure.retold(message).with_hint(hint)
 }

@@ -25,9 +25,9 @@ use super::Args;
 use crate::{
     formats::{
         Item,
-        read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
+        read::{self, Event, Format, Options, Sink, Target, folder, redis},
     },
-    operations::transfer::{OnConflict, place::Unit},
+    operations::transfer::place::Unit,
     output::{
         Exit, Failure, Output,
         shell::{subcommand, word},
@@ -163,11 +163,14 @@ impl Source {
         }
     }
 
-    pub(super) fn start(self, args: &Args, target: Target, output: &Output) -> Reader {
-        self.read(args, target, true, output)
-    }
-
-    fn read(self, args: &Args, target: Target, is_first: bool, output: &Output) -> Reader {
+    /// Starts to read. Only the first reading makes remarks, and looks for keys that come twice.
+    pub(super) fn read(
+        self,
+        args: &Args,
+        target: Target,
+        is_first: bool,
+        output: &Output,
+    ) -> Reader {
         // `again` is the way to read the source a second time. A pipe gets one later, if it holds a document.
         let (unit, again) = match &self {
             Self::Stream(stream) => (
@@ -194,11 +197,7 @@ impl Source {
             path: args.source.clone(),
             format: args.format,
             documents: args.document.clone(),
-            repeats: is_first.then_some(match args.on_conflict {
-                OnConflict::Fail => Rule::Refuse,
-                OnConflict::Skip => Rule::KeepFirst,
-                OnConflict::Overwrite => Rule::KeepLast,
-            }),
+            repeats: is_first.then_some(args.on_conflict),
         };
 
         // Read in another thread, and pass on the events. `send` returns false if the receiver is gone.

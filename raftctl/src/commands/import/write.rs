@@ -12,16 +12,11 @@ use super::{
     source::Reader,
 };
 use crate::{
-    commands::undo::offer::Written,
     formats::{Item, read::excerpt},
     operations::transfer::{
         Action, Change, Guard, OnConflict, Outcome, Rules, Writer, note_silence, place::Unit,
     },
-    output::{
-        Failure, Output,
-        text::{counted, grouped},
-        warning,
-    },
+    output::{Failure, Output, warning},
 };
 
 /// An import and its progress.
@@ -103,11 +98,8 @@ impl<'a> Import<'a> {
         };
 
         // The deletes come first, so that a list is no mixture even if the batch takes several transactions.
-        let deletes = settled.deletes.into_iter().map(|old| Change {
-            item: Item::new(line, old.key, ""),
-            action: Action::Delete,
-            guard: Guard::Any,
-        });
+        let delete = |key| Change::new(Item::new(line, key, ""), Action::Delete, Guard::Any);
+        let deletes = settled.deletes.into_iter().map(|old| delete(old.key));
         let items = settled.items.into_iter();
         let changes = deletes.chain(items.map(|item| Change::write(item, on_conflict)));
         let report = self.writer.write(changes.collect(), rules).await;
@@ -142,43 +134,10 @@ impl<'a> Import<'a> {
         }
     }
 
-    pub(super) fn has_created_namespace(&self) -> bool {
-        self.configured.is_some() || self.writer.progress().created_namespace
-    }
-
-    /// Returns what an undo has to cover, if a write was confirmed.
-    pub(super) fn written(&self) -> Option<Written<'_>> {
-        Written::of(&self.args.namespace, self.writer.progress())
-    }
-
-    /// Describes the progress: "imported 12 keys (up to line 12)".
+    /// Describes the progress. The changes of `--replace` are not in the order of the source.
     pub(super) fn stored(&self) -> String {
-        let progress = self.writer.progress();
-        let mut text = format!("imported {}", counted(progress.written, "key"));
-        if self.skipped > 0 {
-            text.push_str(&format!(", skipped {}", grouped(self.skipped)));
-        }
-        if progress.deleted > 0 {
-            text.push_str(&format!(", deleted {}", grouped(progress.deleted)));
-        }
-
-        // The changes of `--replace` are not in the order of the source.
-        let has_lines = !self.args.replace;
-        if has_lines && progress.line > 0 {
-            text.push_str(&format!(" (up to {} {})", self.unit, progress.line));
-        }
-        match progress.doubt {
-            Some(lines) if has_lines => {
-                text.push_str(&format!("; {} may be stored", self.unit.range(lines)))
-            }
-            Some(_) => text.push_str("; the last transaction may be stored"),
-            None => {}
-        }
-
-        if let Some(remains) = self.writer.remains() {
-            text.push_str(&format!("; {remains}"));
-        }
-        text
+        let lines = (!self.args.replace).then_some(self.unit);
+        self.writer.describe("imported", self.skipped, lines)
     }
 }
 

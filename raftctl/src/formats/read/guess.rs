@@ -102,8 +102,8 @@ fn reading(text: &str, format: Format, seed: &RandomState) -> Result<Reading, Fa
         true
     };
     Sink::run(1000, &mut send, |sink| {
-        // The real reading refuses doubtful text. Here that would only hide a format that fits.
-        sink.target.is_literal = true;
+        // The real reading refuses doubtful text and losses. Here that would only hide a format that fits.
+        (sink.target.is_literal, sink.target.skips_unfit) = (true, true);
         document(text.as_bytes(), format, &[], sink)
     })?;
     Ok(reading)

@@ -44,16 +44,13 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use common::{Error, types::MAX_KEY_BYTES};
 
-use self::record::Dialect;
-pub(crate) use self::{
-    repeats::Rule,
-    sink::{Event, Sink, Target},
-};
-use super::{jsonl, shape::MAX_DEPTH};
+pub(crate) use self::sink::{Event, Sink, Target};
+use self::{record::Dialect, repeats::Repeats};
+use super::{OnConflict, jsonl, shape::MAX_DEPTH};
 use crate::output::{
     Exit, Failure,
     error::reason,
-    text::{counted, quote},
+    text::{counted, from_base64, quote},
 };
 
 /// The maximum size of a source that is read whole.
@@ -103,7 +100,7 @@ pub(crate) struct Options {
     /// The numbers of the chosen documents, from 1.
     pub(crate) documents: Vec<u32>,
     /// Without a rule, repeated keys are not looked for.
-    pub(crate) repeats: Option<Rule>,
+    pub(crate) repeats: Option<OnConflict>,
 }
 
 /// Reads a file or a pipe.
@@ -119,7 +116,7 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
         None => detect::format(&head, options.path.as_deref())?,
     };
     format.map_or(Ok(()), |format| allow_documents(format, options))?;
-    sink.find_repeats(options.repeats);
+    sink.repeats = options.repeats.map(Repeats::new);
     let has_lines = detect::has_lines(&head);
     let input = Cursor::new(&head).chain(input);
     match format {
@@ -136,7 +133,7 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
             for (line, text) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
                 check_mark(text, line, sink)?;
             }
-            sink.document(bytes.clone());
+            (sink.send)(Event::Document(bytes.clone()));
 
             let format = format.map_or_else(|| guess::format(utf8(&bytes)?), Ok)?;
             allow_documents(format, options)?;
@@ -147,6 +144,13 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
 
 /// Reads an input that is in memory.
 fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
+    if !matches!(
+        format,
+        Format::Yaml | Format::Toml | Format::Csv | Format::Json
+    ) {
+        check_wrapping(bytes, sink)?;
+    }
+
     match format {
         Format::Env | Format::Dotenv => env::read(utf8(bytes)?, format, sink),
         Format::Docker => env::docker::read(utf8(bytes)?, sink),
@@ -172,6 +176,24 @@ pub(super) fn check_mark(text: &[u8], line: u64, sink: &Sink) -> Result<(), Fail
     }
     let doubt = "a byte order mark starts the line, as in joined files";
     sink.keep_as_typed(line, doubt, "remove it, or import each file separately")
+}
+
+/// Refuses base64 that continues in the next line, as `base64` and `openssl` wrap it. That line would become a key.
+fn check_wrapping(text: &[u8], sink: &Sink) -> Result<(), Failure> {
+    let text = String::from_utf8_lossy(text);
+    for ((_, before), (line, rest)) in lines::numbered(&text).zip(lines::numbered(&text).skip(1)) {
+        let assignment = before.split_once('=').filter(|_| !before.starts_with('#'));
+        let start = assignment.map_or("", |(_, value)| value.trim());
+
+        // `KEY=` is base64, too. So it counts only after a value that fills a line, and is no hexadecimal secret.
+        let is_full = start.len() >= 48 && !start.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let may_continue = is_full && !rest.is_empty() || !start.is_empty() && rest.ends_with("==");
+        if may_continue && from_base64(&[start, rest].concat()).is_some() {
+            let doubt = "this line seems to continue the base64 before it";
+            sink.keep_as_typed(line, doubt, "join the lines")?;
+        }
+    }
+    Ok(())
 }
 
 fn whole(input: impl Read) -> Result<Bytes, Failure> {

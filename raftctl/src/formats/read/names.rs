@@ -1,15 +1,16 @@
 //! Finds the names of a table that its keys [do not tell](shape).
 
-use super::{Sink, excerpt, join};
+use super::{Event, Sink, excerpt, join};
 use crate::{
     formats::{
         Item,
-        shape::{self, NameKind, Names},
+        shape::{self, NameKind, Names, Numbers},
     },
     output::Failure,
 };
 
 /// A table or a list that is being read.
+#[derive(Default)]
 pub(super) struct Container<'a> {
     /// The top level has none.
     key: Option<&'a str>,
@@ -17,9 +18,7 @@ pub(super) struct Container<'a> {
     /// The first of `names`, and its line.
     first: Option<(u64, String)>,
     line: u64,
-    members: usize,
-    /// The highest name, if all are indexes.
-    highest: Option<usize>,
+    numbers: Numbers,
     /// Whether it looks like an export without `--nested`, whose names are whole keys.
     is_flat: bool,
 }
@@ -28,12 +27,8 @@ impl<'a> Container<'a> {
     pub(super) fn new(key: Option<&'a str>) -> Self {
         Self {
             key,
-            names: Names::new(),
-            first: None,
-            line: 0,
-            members: 0,
-            highest: key.map(|_| 0),
             is_flat: key.is_none(),
+            ..Self::default()
         }
     }
 
@@ -51,10 +46,8 @@ impl<'a> Container<'a> {
             sink.enter_list(&key.as_bytes()[..key.len() - name.len()]);
             return Ok(key);
         };
-        (self.line, self.members) = (line, self.members + 1);
-        self.highest = self
-            .highest
-            .and_then(|it| Some(it.max(shape::index(name)?)));
+        self.line = line;
+        self.numbers.add(name);
         self.is_flat &= is_string && kind == NameKind::Text;
         if kind == NameKind::Literal || name.contains('/') {
             self.add(name, kind, sink);
@@ -71,11 +64,9 @@ impl<'a> Container<'a> {
 
     /// Passes on the key for the names, if they need one.
     pub(super) fn finish(mut self, sink: &mut Sink) -> Result<(), Failure> {
-        // A table whose names are 0, 1, 2 and so on would be exported as a list. Listing the name `0` prevents that.
-        if self
-            .highest
-            .is_some_and(|it| Some(it) == self.members.checked_sub(1))
-        {
+        // An export would take a table with the names 0, 1 and so on for a list, even with a gap. Listing the name `0`
+        // prevents that.
+        if self.key.is_some() && self.numbers.suggest_list() {
             self.add("0", NameKind::Text, sink);
         }
 
@@ -83,30 +74,27 @@ impl<'a> Container<'a> {
             return Ok(());
         };
 
+        // The names of a flat file are paths, except with --replace, which decides that later from the existing keys.
         if self.is_flat {
-            sink.flat();
+            (sink.send)(Event::Flat);
+            if !sink.target.is_replaced {
+                return Ok(());
+            }
         }
 
-        // Store the names if the import records them. The names of a flat file are paths instead, except with
-        // --replace, which decides that later from the existing keys.
-        match (self.is_flat, sink.target.records_names) {
-            (true, false) => {}
-            (true, true) if !sink.target.is_replaced => {}
-            (false, false) => {
-                let text = format!(
-                    "line {line}: `export --nested` restores the name {first} only after an import with --prefix or --replace"
-                );
-                sink.warn_of("names", text);
-            }
-            (_, true) => {
-                let (name, value) = shape::names_key(&self.names);
-                let key = join(self.key, &name, line)?;
+        if !sink.target.records_names {
+            let text = format!(
+                "line {line}: `export --nested` restores the name {first} only after an import with --prefix or --replace"
+            );
+            sink.warn_of("names", text);
+            return Ok(());
+        }
 
-                // Several documents may have the same names, so pass on their key only once.
-                if sink.names_keys.replace(&key, 0).is_none() {
-                    sink.item(Item::leaf(self.line, key, value, false))?;
-                }
-            }
+        // Several documents may have the same names, so pass on their key only once.
+        let (name, value) = shape::names_key(&self.names);
+        let key = join(self.key, &name, line)?;
+        if sink.names_keys.replace(&key, 0).is_none() {
+            sink.item(Item::leaf(self.line, key, value, false))?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{Format, Sink, excerpt, invalid};
+use super::{Format, Sink, invalid};
 use crate::{
     formats::{Item, shape},
     output::{Failure, text::from_base64},
@@ -34,13 +34,15 @@ const FIELDS: [&str; 7] = [
 ];
 
 /// The fields in the output of `raftctl`, etcd and Consul that only describe the old store.
-const METADATA: [&str; 11] = [
+const METADATA: [&str; 13] = [
     "namespace",
     "revision",
     "create_revision",
     "mod_revision",
     "version",
     "size",
+    "staleness",
+    "value_kind",
     "lease",
     "bloom",
     "createindex",
@@ -205,16 +207,12 @@ impl Object<'_> {
             };
         }
 
-        // Warn of the fields that are lost. Consul's `flags` is no loss if it is 0.
-        let has_flags = self.get("flags").is_some_and(|flags| flags.get() != "0");
-        for (name, _) in &self.0 {
+        // A null is no loss, and neither is Consul's `flags` if it is 0.
+        for (name, value) in &self.0 {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
-            let is_unused = dialect == Dialect::Consul && is(&"flags") && !has_flags;
+            let is_unused = value.get() == "null" || is(&"flags") && value.get() == "0";
             if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
-                sink.warn_of(
-                    "field",
-                    format!("the unknown field {} is ignored", excerpt(name)),
-                );
+                sink.leave_unknown("field", name)?;
             }
         }
 
@@ -227,18 +225,15 @@ impl Object<'_> {
             return Err(format!("the field `{name}` comes twice"));
         }
         let field = |name: &str| self.get(name).map(text).transpose();
-        let decode = |name: &str, text: &str| {
-            let bytes = from_base64(text).map(Bytes::from);
-            bytes.ok_or_else(|| format!("`{name}` is not base64"))
-        };
         let bytes = |name, other, is_base64| match (field(name)?, field(other)?) {
-            (Some(text), None) if is_base64 => decode(name, &text)
-                .map_err(|message| format!("{message}; --format jsonl or json keeps it as it is")),
-            (Some(text), None) => Ok(Bytes::from(text.into_owned())),
-            (None, Some(text)) => decode(other, &text),
+            (Some(text), None) if is_base64 => {
+                from_base64(&text).map(Bytes::from).ok_or_else(|| {
+                    format!("`{name}` is not base64; --format jsonl or json keeps it as it is")
+                })
+            }
             // etcd and Consul omit an empty value.
             (None, None) if is_base64 && name == "value" => Ok(Bytes::new()),
-            _ => Err(format!("either `{name}` or `{other}` is required")),
+            (text, base64) => text_or_base64(name, text, base64.as_deref()),
         };
         let key = bytes("key", "key_b64", dialect == Dialect::Etcd)?;
         let value = bytes("value", "value_b64", dialect != Dialect::Plain)?;
@@ -252,6 +247,20 @@ impl Object<'_> {
             lifetime: lifetime(field("ttl_ms")?.as_deref(), field("ttl")?.as_deref())?,
             ..Item::new(line, key, value)
         })
+    }
+}
+
+/// Returns the bytes of a field such as `key`, or those of its twin `key_b64`.
+pub(crate) fn text_or_base64(
+    name: &str,
+    text: Option<Cow<str>>,
+    base64: Option<&str>,
+) -> Result<Bytes, String> {
+    match (text, base64.map(from_base64)) {
+        (Some(text), None) => Ok(text.into_owned().into()),
+        (None, Some(Some(bytes))) => Ok(bytes.into()),
+        (None, Some(None)) => Err(format!("`{name}_b64` is not base64")),
+        _ => Err(format!("either `{name}` or `{name}_b64` is required")),
     }
 }
 

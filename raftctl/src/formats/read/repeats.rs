@@ -4,20 +4,12 @@ use bytes::Bytes;
 
 use super::{excerpt, seen::Seen};
 use crate::{
-    formats::Item,
+    formats::{Item, OnConflict},
     output::{Exit, Failure},
 };
 
-/// The handling of a key that comes twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rule {
-    Refuse,
-    KeepFirst,
-    KeepLast,
-}
-
 pub(super) struct Repeats {
-    rule: Rule,
+    rule: OnConflict,
     seen: Seen,
     /// Any key above this one is new. So the check of a sorted source is cheap, and complete at any size.
     highest: Bytes,
@@ -28,7 +20,7 @@ pub(super) struct Repeats {
 }
 
 impl Repeats {
-    pub(super) fn new(rule: Rule) -> Self {
+    pub(super) fn new(rule: OnConflict) -> Self {
         Self {
             rule,
             seen: Seen::default(),
@@ -65,15 +57,10 @@ impl Repeats {
         let found = format!("line {line}: key {key} is also in line {earlier}");
 
         // Taking each element from the first or the last of two lists would mix them.
-        let rule = if item.list.is_some() {
-            Rule::Refuse
-        } else {
-            self.rule
-        };
-        match rule {
-            Rule::KeepFirst => Ok(Some(format!("{found}; the first value counts"))),
-            Rule::KeepLast => Ok(Some(format!("{found}; the last value counts"))),
-            Rule::Refuse => Err(Failure::new(Exit::PRECONDITION, "exists", found).with_hint(
+        match item.list.as_ref().map_or(self.rule, |_| OnConflict::Fail) {
+            OnConflict::Skip => Ok(Some(format!("{found}; the first value counts"))),
+            OnConflict::Overwrite => Ok(Some(format!("{found}; the last value counts"))),
+            OnConflict::Fail => Err(Failure::new(Exit::PRECONDITION, "exists", found).with_hint(
                 "remove or rename one of them; --on-conflict skip keeps the first value, and overwrite the last",
             )),
         }

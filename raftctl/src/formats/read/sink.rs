@@ -8,13 +8,7 @@ use common::{
     types::{Lifetime, Revision, ValueType},
 };
 
-use super::{
-    excerpt, invalid,
-    leases::Leases,
-    record::Encodings,
-    repeats::{Repeats, Rule},
-    seen::Seen,
-};
+use super::{excerpt, invalid, leases::Leases, record::Encodings, repeats::Repeats, seen::Seen};
 use crate::{
     formats::{Batches, Item, shape::is_names_key},
     output::{Exit, Failure, Tally, shell::option},
@@ -62,7 +56,7 @@ pub(crate) enum Event {
 /// Receives the keys of a reader, and passes them on in batches.
 pub(crate) struct Sink<'a> {
     batches: Batches,
-    repeats: Option<Repeats>,
+    pub(super) repeats: Option<Repeats>,
     /// The [stem](Item::list) of the latest list, with the prefix of the target.
     list: Option<Bytes>,
     pub(crate) target: Target,
@@ -75,7 +69,7 @@ pub(crate) struct Sink<'a> {
     /// Whether a batch was passed on.
     has_sent: bool,
     /// Returns false if the import has ended.
-    send: &'a mut dyn FnMut(Event) -> bool,
+    pub(super) send: &'a mut dyn FnMut(Event) -> bool,
 }
 
 impl<'a> Sink<'a> {
@@ -105,11 +99,6 @@ impl<'a> Sink<'a> {
             sink.warn(line);
         }
         ended.and_then(|()| sink.flush())
-    }
-
-    /// Looks for keys that come twice, or stops that.
-    pub(super) fn find_repeats(&mut self, rule: Option<Rule>) {
-        self.repeats = rule.map(Repeats::new);
     }
 
     /// Notes that the next keys belong to a list if they start with this [stem](Item::list). An outer list comes first.
@@ -181,6 +170,15 @@ impl<'a> Sink<'a> {
         }
         self.warn_of(kind, loss);
         Ok(())
+    }
+
+    /// Leaves out a column or a field that means nothing to an import.
+    ///
+    /// # Errors
+    /// Without `--skip-unfit`.
+    pub(super) fn leave_unknown(&mut self, kind: &str, name: &str) -> Result<(), Failure> {
+        let loss = format!("cannot import the unknown {kind} {}", excerpt(name));
+        self.leave_behind(kind, loss)
     }
 
     /// Leaves out a key that cannot arrive.
@@ -285,14 +283,6 @@ impl<'a> Sink<'a> {
             message,
             "omit --prefix, or add --literal to get the prefix twice",
         ))
-    }
-
-    pub(super) fn flat(&mut self) {
-        (self.send)(Event::Flat);
-    }
-
-    pub(super) fn document(&mut self, text: Bytes) {
-        (self.send)(Event::Document(text));
     }
 
     /// Warns of something that a source has only once.

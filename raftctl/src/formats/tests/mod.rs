@@ -90,7 +90,7 @@ proptest! {
     #[test]
     fn a_table_survives(map in btree_map(key(), text(), 1..5)) {
         let pairs = pairs(map);
-        let written = write::csv::write(&pairs).unwrap();
+        let written = write::csv::write(&pairs);
         prop_assert_eq!(read_back(&written.content, Format::Csv), kept(&pairs, &written));
     }
 

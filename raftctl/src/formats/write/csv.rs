@@ -1,17 +1,12 @@
 //! A table of keys and values, in which a spreadsheet finds no formula.
 
-use std::io;
-
 use csv::{QuoteStyle, Terminator, WriterBuilder};
 
 use super::{Pair, Written, each, name_and_text};
-use crate::{formats::cell, output::Failure};
+use crate::formats::cell;
 
 /// Returns the table.
-///
-/// # Errors
-/// If the library fails.
-pub(crate) fn write(pairs: &[Pair]) -> Result<Written<String>, Failure> {
+pub(crate) fn write(pairs: &[Pair]) -> Written<String> {
     let rows = each(pairs, |key, value| {
         let (name, text) = name_and_text(key, value)?;
         if name.contains('\0') || text.contains('\0') {
@@ -22,18 +17,15 @@ pub(crate) fn write(pairs: &[Pair]) -> Result<Written<String>, Failure> {
         Ok([cell::protect(name), cell::protect(text), "".into()])
     });
 
-    let table = || {
-        let mut writer = WriterBuilder::new()
-            .quote_style(QuoteStyle::Always)
-            .terminator(Terminator::CRLF)
-            .from_writer(format!("{}\r\n", cell::HEADER.join(",")).into_bytes());
-        for row in &rows.content {
-            writer.write_record(row.iter().map(|cell| cell.as_bytes()))?;
-        }
-        let bytes = writer.into_inner().map_err(|error| error.into_error())?;
-        String::from_utf8(bytes).map_err(io::Error::other)
-    };
-    let content = table().map_err(|error| Failure::io("cannot write the table", &error))?;
+    let mut writer = WriterBuilder::new()
+        .quote_style(QuoteStyle::Always)
+        .terminator(Terminator::CRLF)
+        .from_writer(format!("{}\r\n", cell::HEADER.join(",")).into_bytes());
+    for row in &rows.content {
+        let cells = row.iter().map(|cell| cell.as_bytes());
+        writer.write_record(cells).expect("a vector takes any row");
+    }
 
-    Ok(rows.map(|_| content))
+    let bytes = writer.into_inner().expect("a vector takes any row");
+    rows.map(|_| String::from_utf8(bytes).expect("all cells are text"))
 }

@@ -107,7 +107,7 @@ fn each_dialect_has_its_quotes() {
 
 #[test]
 fn no_cell_is_a_formula() {
-    let written = csv::write(&pairs(&[("@a", "=1+1"), ("b", "\",=1"), ("c", "x;=1;")])).unwrap();
+    let written = csv::write(&pairs(&[("@a", "=1+1"), ("b", "\",=1"), ("c", "x;=1;")]));
     let lines = [
         "key,value,raftnode_csv_1",
         r#""'@a","'=1+1","""#,
@@ -134,7 +134,7 @@ fn a_format_names_the_values_that_it_cannot_hold() {
     assert_eq!(unfit(&variables), ["large", "zero"]);
     let file = shell(&pairs);
     assert_eq!(unfit(&file), ["binary", "zero"]);
-    assert_eq!(unfit(&csv::write(&pairs).unwrap()), ["binary", "zero"]);
+    assert_eq!(unfit(&csv::write(&pairs)), ["binary", "zero"]);
     assert_eq!(unfit(&json::write(&pairs)), ["binary"]);
     assert_eq!(unfit(&yaml::write(&pairs)), ["binary"]);
     assert_eq!(dir::write(&pairs).content.len(), 3);
@@ -142,8 +142,17 @@ fn a_format_names_the_values_that_it_cannot_hold() {
 
 #[test]
 fn only_close_numbers_are_a_list_with_a_gap() {
-    let keys = "0 2 gap/0/a gap/2/a late/1 list/0 list/1 codes/200 codes/404 map/0 map/3 map/x";
-    assert_eq!(tree::gaps(keys.split(' ')), [("gap/", 0), ("late/", 1)]);
+    let gap = |keys: &'static str| tree::list_with_gap(keys.split(' ').map(bytes::Bytes::from));
+    assert_eq!(gap("gap/0/a gap/0/b gap/2/a").unwrap(), "gap/");
+    for keys in [
+        "0 2",
+        "late/1",
+        "list/0/a list/0/b list/1",
+        "ids/0 ids/404",
+        "map/0 map/2 map/x",
+    ] {
+        assert_eq!(gap(keys), None, "{keys}");
+    }
 }
 
 #[test]

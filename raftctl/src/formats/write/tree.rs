@@ -1,13 +1,13 @@
 //! Builds a nested document from keys. It reverses the readers of JSON and YAML.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::types::ValueType;
 use serde_json::value::RawValue;
 
 use super::{Pair, Problem, Written};
-use crate::formats::shape::{self, MAX_DEPTH, NameKind, Names};
+use crate::formats::shape::{self, MAX_DEPTH, NameKind, Names, Numbers};
 
 /// A value in a document.
 #[derive(Debug, PartialEq, Eq)]
@@ -119,8 +119,9 @@ impl Node {
         }
 
         // Members that count from 0 without a gap form a list, unless `0` is listed as a name.
-        let is_index = |name: &String| shape::index(name).is_some_and(|it| it < members.len());
-        if depth > 0 && !names.contains_key("0") && members.keys().all(is_index) {
+        let mut numbers = Numbers::default();
+        members.keys().for_each(|name| numbers.add(name));
+        if depth > 0 && !names.contains_key("0") && numbers.is_list() {
             let mut elements = Vec::from_iter(members);
             elements.sort_by_cached_key(|(name, _)| shape::index(name));
             return Self::List(elements.into_iter().map(|(_, value)| value).collect());
@@ -158,23 +159,14 @@ pub(super) fn document(
     Written { content, unfit }
 }
 
-/// Returns the folders that become a table only because some of their numbers are missing, each with its first number.
-pub(crate) fn gaps<'a>(keys: impl Iterator<Item = &'a str>) -> Vec<(&'a str, usize)> {
-    // A name that is no index is `None`, so it sorts first.
-    let mut folders = BTreeMap::<_, BTreeSet<_>>::new();
+/// Returns the stem of a list in sorted keys that would become a table, because some of its numbers are missing.
+pub(crate) fn list_with_gap(keys: impl Iterator<Item = Bytes>) -> Option<Bytes> {
+    let mut folders = BTreeMap::<_, Numbers>::new();
     for key in keys {
-        for (slash, _) in key.match_indices('/') {
-            let name = key[slash + 1..].split('/').next();
-            let indexes = folders.entry(&key[..=slash]).or_default();
-            indexes.insert(name.and_then(shape::index));
+        for (stem, name) in shape::steps(&key) {
+            folders.entry(stem).or_default().add(name);
         }
     }
-
-    let gap = |(folder, indexes): (_, BTreeSet<Option<usize>>)| {
-        let (first, last) = ((*indexes.first()?)?, (*indexes.last()?)?);
-        // Names such as ids and status codes are far apart.
-        let has_gap = (indexes.len()..2 * indexes.len()).contains(&last);
-        has_gap.then_some((folder, first))
-    };
-    folders.into_iter().filter_map(gap).collect()
+    folders.retain(|_, numbers| numbers.suggest_list() && !numbers.is_list());
+    folders.into_keys().next()
 }

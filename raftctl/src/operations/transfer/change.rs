@@ -2,23 +2,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use clap::ValueEnum;
 use common::{
     Error, ErrorCode, Rejection,
     types::{Entry, KeyName, Lifetime, Quota, Revision},
 };
 
 use super::place::Unit;
-use crate::{formats::Item, output::Failure};
-
-/// What to do if a key exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnConflict {
-    Skip,
-    Overwrite,
-    Fail,
-}
+use crate::{
+    formats::{Item, OnConflict},
+    output::Failure,
+};
 
 /// The change of one key, or one part of that.
 #[derive(Clone, Debug)]
@@ -66,13 +59,7 @@ impl Guard {
 }
 
 impl Change {
-    /// Creates the write of a new key, which replaces an existing one only if the user has asked for that.
-    pub(crate) fn write(item: Item, on_conflict: OnConflict) -> Self {
-        let guard = match on_conflict {
-            OnConflict::Overwrite => Guard::Any,
-            OnConflict::Skip | OnConflict::Fail => Guard::ABSENT,
-        };
-        let action = Action::Write;
+    pub(crate) fn new(item: Item, action: Action, guard: Guard) -> Self {
         Self {
             item,
             action,
@@ -80,13 +67,13 @@ impl Change {
         }
     }
 
-    /// Creates a change without contents, for a key that must be as it was read.
-    pub(crate) fn of_read(action: Action, read: &Entry) -> Self {
-        Self {
-            item: Item::new(0, read.key.clone(), Bytes::new()),
-            action,
-            guard: Guard::unchanged(Some(read)),
-        }
+    /// Creates the write of a new key, which replaces an existing one only if the user has asked for that.
+    pub(crate) fn write(item: Item, on_conflict: OnConflict) -> Self {
+        let guard = match on_conflict {
+            OnConflict::Overwrite => Guard::Any,
+            OnConflict::Skip | OnConflict::Fail => Guard::ABSENT,
+        };
+        Self::new(item, Action::Write, guard)
     }
 
     /// Returns the old name of a key that moves.

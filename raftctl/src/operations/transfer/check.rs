@@ -12,9 +12,9 @@ use std::{
 use common::{
     Client, Error, Rejection,
     client::Report,
-    protocol::{EvictionPolicy, ReadSteps, Step, StepResult, WayBack},
+    protocol::{EvictionPolicy, Step, StepResult, WayBack},
     types::{
-        CollectionKind, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
+        CollectionKind, Consistency, Element, Entry, Get, Grant, Lifetime, MAX_DELETE_BYTES,
         MAX_KEY_BYTES, NamespaceInfo, Quota, Role, Sender, ValueType,
     },
 };
@@ -25,6 +25,7 @@ use super::{
     misfits::{Misfits, Rehearsal, elements, largest_value},
     place::Unit,
     plan::Plan,
+    types::read_steps,
 };
 use crate::{
     formats::Item,
@@ -40,7 +41,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Options<'a> {
     pub(crate) destination: &'a Destination,
     pub(crate) on_conflict: OnConflict,
-    pub(crate) replace: bool,
     pub(crate) dry_run: bool,
     /// See [`Rules`](super::Rules) for these two.
     pub(crate) skips_too_large: bool,
@@ -105,10 +105,7 @@ impl<'a> Check<'a> {
 
         Ok(Self {
             needs_lookup: has_keys
-                && (has_quota
-                    || options.dry_run
-                    || options.replace
-                    || options.on_conflict == OnConflict::Fail),
+                && (has_quota || options.dry_run || options.on_conflict == OnConflict::Fail),
             client,
             options,
             unit,
@@ -153,63 +150,38 @@ impl<'a> Check<'a> {
             return Ok(stored);
         }
 
-        // `wanted` has the indexes of the items to look up. A key that comes in several parts is looked up only once.
+        // A key that comes in several parts is looked up only once.
         let is_readable = |item: &Item| {
             (1..=MAX_KEY_BYTES).contains(&item.key.len())
                 && self.sender.may_read(self.namespace(), &item.key)
         };
         let is_wanted = |item: &Item| item.ends_key() && !item.is_block() && is_readable(item);
-        let wanted = Vec::from_iter((0..batch.len()).filter(|it| is_wanted(&batch[*it])));
+        let mut wanted = Vec::from_iter((0..batch.len()).filter(|at| is_wanted(&batch[*at])));
+        let get = |at: &usize| Get::new(self.namespace(), batch[*at].key.clone());
 
-        let mut rest = &wanted[..];
-        // The values of a whole batch might not fit into memory, so a reply may cover only the first keys. Ask again
-        // for the rest.
-        while !rest.is_empty() {
-            let get = |index: &usize| Get::new(self.namespace(), batch[*index].key.clone());
-            let keys = rest.iter().map(get).collect();
-            let reply = self
-                .client
-                .read(GetMany { keys }, Consistency::Linearizable)
-                .await?;
+        let describe = |entry: &Entry| Stored {
+            size: entry.size,
+            content: self.seed.hash_one((&entry.value, entry.ttl.is_some())),
+            value_type: None,
+        };
+        let (writer, gets) = (&self.rehearsal.writer, wanted.iter().map(get).collect());
+        let found = writer
+            .read_each(gets, |_, entry| entry.map(describe))
+            .await?;
+        for (at, found) in wanted.iter().zip(found) {
+            stored[*at] = found;
+        }
 
-            for (index, entry) in rest.iter().zip(&reply.entries) {
-                stored[*index] = entry.as_ref().map(|entry| Stored {
-                    size: entry.size,
-                    content: match self.options.dry_run {
-                        true => self.seed.hash_one((&entry.value, entry.ttl.is_some())),
-                        false => 0,
-                    },
-                    value_type: None,
-                });
+        // A dry run also compares the types of the keys that exist.
+        wanted.retain(|at| self.options.dry_run && stored[*at].is_some());
+        let steps = wanted.iter().map(get).map(Step::GetType).collect();
+        let add_type = |at: usize, result| {
+            if let (Some(old), StepResult::Type(value_type)) = (&mut stored[wanted[at]], result) {
+                old.value_type = value_type;
             }
-
-            // Advance by at least one key, so that the loop ends even after an empty reply.
-            rest = &rest[reply.entries.len().clamp(1, rest.len())..];
-        }
-
-        if self.options.dry_run {
-            self.add_types(batch, &mut stored).await?;
-        }
+        };
+        read_steps(self.client, steps, add_type).await?;
         Ok(stored)
-    }
-
-    /// Reads the types of the keys that exist.
-    async fn add_types(&self, batch: &[Item], stored: &mut [Option<Stored>]) -> Result<(), Error> {
-        let found = batch.iter().zip(stored);
-        let mut found = Vec::from_iter(found.filter_map(|(item, it)| Some((item, it.as_mut()?))));
-        while !found.is_empty() {
-            let get = |item: &Item| Step::GetType(Get::new(self.namespace(), item.key.clone()));
-            let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
-            let reply = self.client.read(steps, Consistency::Linearizable).await?;
-            let results = reply.results;
-            let answered = found.drain(..results.len().clamp(1, found.len()));
-            for ((_, stored), result) in answered.zip(results) {
-                if let StepResult::Type(value_type) = result {
-                    stored.value_type = value_type;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Whether the import would store what a key already has.
@@ -295,6 +267,9 @@ impl<'a> Check<'a> {
 
     /// Checks the changes of `--replace`.
     pub(crate) async fn plan(&mut self, plan: &Plan<'_>) -> Result<(), Failure> {
+        // The plan has looked up all keys.
+        self.needs_lookup = true;
+
         // A transaction deletes first.
         for old in plan.deletes.iter().filter(|_| plan.is_small()) {
             self.free(old.key.len() as u64 + old.size);

@@ -60,7 +60,7 @@ impl Sizes {
 
 /// Asks the cluster whether it would accept some writes.
 pub(super) struct Rehearsal<'a> {
-    writer: Writer<'a>,
+    pub(super) writer: Writer<'a>,
     splits_binary: bool,
     /// The largest sizes that the cluster has accepted, for values and for collections.
     accepted: [Option<Sizes>; 2],

@@ -13,7 +13,8 @@
 //! | [`progress`] | What the writer has done so far. |
 //! | [`cluster`], [`etcd`] | Send one transaction. |
 //! | [`check`], [`misfits`] | Find what the cluster would refuse, before the first write. |
-//! | [`lists`] | Recognizes stored keys that may be a list. |
+//! | [`lists`] | Finds the stored lists. |
+//! | [`types`] | Keeps a string from becoming a hash. |
 //! | [`plan`] | The changes that make a prefix equal to a source. |
 //! | [`place`] | Names a key or line of the source in an error. |
 //!
@@ -37,6 +38,7 @@ mod progress;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod types;
 mod writer;
 
 use std::time::Duration;
@@ -44,10 +46,12 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use tokio::time::timeout;
 
+pub(crate) use crate::formats::OnConflict;
 use crate::output::Output;
-pub(crate) use change::{Action, Change, Guard, OnConflict, Outcome, Report, Rules, lifetime_of};
+pub(crate) use change::{Action, Change, Guard, Outcome, Report, Rules, lifetime_of};
 pub(crate) use cluster::Destination;
 pub(crate) use progress::Progress;
+pub(crate) use types::keep_strings;
 pub(crate) use writer::Writer;
 
 /// How long to retry while the cluster does not respond, unless the user sets a timeout.

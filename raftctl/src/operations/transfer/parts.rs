@@ -72,11 +72,8 @@ impl<C: Cluster> Writer<'_, C> {
     }
 
     fn draft(&self) -> Option<&Draft> {
-        match &self.unfinished {
-            Some(Unfinished {
-                stage: Stage::Draft(draft),
-                ..
-            }) => Some(draft),
+        match &self.unfinished.as_ref()?.stage {
+            Stage::Draft(draft) => Some(draft),
             _ => None,
         }
     }
@@ -137,20 +134,13 @@ impl<C: Cluster> Writer<'_, C> {
     ) -> Result<Attempt, Error> {
         let item = &change.item;
         let begins_filter = item.filter.is_some() && !item.is_block();
-        if begins_filter
-            || self
-                .unfinished
-                .as_ref()
-                .is_some_and(|begun| begun.key != item.key)
-        {
+        let begun = self.unfinished.as_ref();
+        if begins_filter || begun.is_some_and(|begun| begun.key != item.key) {
             self.abandon_key().await?;
         }
 
-        if let Some(Unfinished {
-            stage: Stage::GivenUp,
-            ..
-        }) = self.unfinished
-        {
+        let stage = self.unfinished.as_ref().map(|begun| &begun.stage);
+        if let Some(Stage::GivenUp) = stage {
             self.unfinished.take_if(|_| is_last(item));
             return Ok(Attempt::Settled(Outcome::Part));
         }

@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, Revision, ValueType};
 
-use super::change::{Action, Change, Guard};
+use super::{
+    change::{Action, Change, Guard},
+    types::{is_string, passes_for_hash},
+};
 use crate::{
     formats::{Item, shape::is_names_key, write::tree::Node},
     mistakes::folder::is_separator,
@@ -40,12 +43,7 @@ impl Difference<'_> {
             Some(new) => (new.clone(), Action::Write),
             None => (Item::new(0, self.key.clone(), ""), Action::Delete),
         };
-        let guard = Guard::unchanged(self.old);
-        Change {
-            item,
-            action,
-            guard,
-        }
+        Change::new(item, action, Guard::unchanged(self.old))
     }
 }
 
@@ -80,6 +78,9 @@ impl<'a> Plan<'a> {
                 // The source knows no types, so a number stays one.
                 new.value_type =
                     old_type.filter(|it| new.value == old.value || it.admits(&new.value));
+            }
+            if passes_for_hash(&new) && is_string(&old.value, old_type) {
+                new.value_type = Some(ValueType::Text);
             }
 
             let has_same_type = || {

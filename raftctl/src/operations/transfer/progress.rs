@@ -3,9 +3,17 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use common::types::Revision;
+use common::{ErrorCode, types::Revision};
 
-use super::change::{Action, Change};
+use super::{
+    Writer,
+    change::{Action, Change},
+    place::Unit,
+};
+use crate::output::{
+    Exit, Failure,
+    text::{counted, grouped},
+};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
@@ -39,6 +47,14 @@ impl Progress {
         self.doubt.is_some()
     }
 
+    /// Gives the failure that has stopped a writer another message. A request without a reply decides the exit code.
+    pub(crate) fn retell(&self, failure: &Failure, message: String) -> Failure {
+        match self.is_in_doubt() {
+            true => Failure::new(Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str(), message),
+            false => failure.retold(message),
+        }
+    }
+
     /// Notes that a request for some changes is on its way.
     pub(super) fn begin_doubt(&mut self, changes: &[Change]) {
         let ends = changes.first().zip(changes.last());
@@ -68,6 +84,31 @@ impl Progress {
         if written + deleted > 0 {
             self.add_revision(revision);
         }
+    }
+}
+
+impl Writer<'_> {
+    /// Returns a clause such as "imported 12 keys (up to line 12)". It names `lines` if the keys were in their order.
+    pub(crate) fn describe(&self, done: &str, skipped: u64, lines: Option<Unit>) -> String {
+        let progress = &self.progress;
+        let mut text = format!("{done} {}", counted(progress.written, "key"));
+        for (verb, count) in [("skipped", skipped), ("deleted", progress.deleted)] {
+            if count > 0 {
+                text += &format!(", {verb} {}", grouped(count));
+            }
+        }
+
+        if let Some(unit) = lines.filter(|_| progress.line > 0) {
+            text += &format!(" (up to {unit} {})", progress.line);
+        }
+        match (progress.doubt, lines) {
+            (Some(range), Some(unit)) => text += &format!("; {} may be stored", unit.range(range)),
+            (Some(_), None) => text += "; the last transaction may be stored",
+            (None, _) => {}
+        }
+
+        text.extend(self.remains().map(|remains| format!("; {remains}")));
+        text
     }
 }
 

@@ -153,18 +153,12 @@ fn has_shell_syntax(text: &str) -> bool {
     let has_quotes = text.matches('"').count() > 1 || text.matches('\'').count() > 1;
     let mut escaped = text.split('\\').skip(1);
     let has_escape = escaped.any(|rest| !rest.starts_with(char::is_alphanumeric));
-    let has_assignment = text.split(BLANKS).skip(1).any(is_assignment);
+    let mut pairs = text
+        .split(BLANKS)
+        .skip(1)
+        .filter_map(|word| word.split_once('='));
+    let has_assignment = pairs.any(|(name, _)| systemd::is_variable(name));
     !text.starts_with(['{', '[']) && (has_quotes || has_escape || has_assignment)
-}
-
-fn is_assignment(word: &str) -> bool {
-    let is_name = |name: &str| {
-        !name.is_empty()
-            && name
-                .bytes()
-                .all(|it| it.is_ascii_alphanumeric() || it == b'_')
-    };
-    word.split_once('=').is_some_and(|(name, _)| is_name(name))
 }
 
 /// Whether a `$` before this text is expanded.

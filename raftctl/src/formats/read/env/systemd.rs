@@ -39,7 +39,7 @@ pub(crate) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     })
 }
 
-fn is_variable(name: &str) -> bool {
+pub(super) fn is_variable(name: &str) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name
             .chars()

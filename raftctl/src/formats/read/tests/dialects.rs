@@ -143,6 +143,37 @@ fn text_with_two_meanings_needs_the_option() {
 }
 
 #[test]
+fn wrapped_base64_becomes_no_key() {
+    let full = "xY+/".repeat(16);
+    for format in [
+        Format::Env,
+        Format::Docker,
+        Format::Systemd,
+        Format::Properties,
+        Format::Ini,
+    ] {
+        for (start, rest) in [
+            (&*full, "YWI="),
+            (&full, "YQ=="),
+            (&full, &full),
+            ("YWJj", "YQ=="),
+        ] {
+            let wrapped = read_as(format, &format!("A={start}\r\n{rest}\r\n"));
+            refuses(wrapped, "line 2: this line seems to continue the base64");
+        }
+    }
+
+    let secret = "0f".repeat(32);
+    for text in [
+        format!("A={secret}\nKEY=\n"),
+        format!("A={full}\nDEBUG=\n"),
+        format!("A='{full}\nYQ=='\nSEPARATOR==\n"),
+    ] {
+        assert_eq!(read_as(Format::Env, &text).pairs().len(), 2, "{text}");
+    }
+}
+
+#[test]
 fn an_ordinary_value_needs_no_option() {
     for value in ["-x -Dy=z", "it's", r"C:\dir", r#"{"a":"b"}"#, "5$"] {
         let pair = format!("A={value}");

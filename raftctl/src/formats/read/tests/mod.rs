@@ -23,7 +23,7 @@ impl Outcome {
         let options = Options {
             path: Some(name.into()),
             format,
-            repeats: Some(Rule::KeepLast),
+            repeats: Some(OnConflict::Overwrite),
             ..Options::default()
         };
         Self::with(input, &options, limit)
@@ -170,12 +170,37 @@ fn a_ttl_has_several_spellings() {
 }
 
 #[test]
-fn an_unknown_field_gets_one_warning() {
-    let lines = "{\"key\":\"a\",\"value\":\"\",\"expires\":1,\"revision\":\"2\"}\n".repeat(2);
-    let warnings = read(&lines.replacen("\"a\"", "\"0\"", 1)).warnings;
-    assert_eq!(warnings, ["the unknown field \"expires\" is ignored"]);
-    let warnings = read("key,value,owner\na,1,x\nb,2,y\n").warnings;
-    assert_eq!(warnings, ["the unknown column \"owner\" is ignored"]);
+fn an_unknown_field_or_column_is_left_out_only_on_request() {
+    for (text, name) in [
+        (
+            r#"{"key":"a","value":"1","expires":1}"#,
+            "field \"expires\"",
+        ),
+        (
+            r#"[{"key":"a","value":"MQ==","flags":7}]"#,
+            "field \"flags\"",
+        ),
+        ("key,value,owner\na,1,x\n", "column \"owner\""),
+    ] {
+        let loss = format!("cannot import the unknown {name}");
+        refuses(read(text), &loss);
+
+        let target = Target {
+            skips_unfit: true,
+            ..Target::default()
+        };
+        let skipped = Outcome::at(target, text.as_bytes(), &Options::default(), 9);
+        assert_eq!(skipped.warnings, [loss]);
+        assert_eq!(skipped.pairs(), ["a=1"]);
+    }
+
+    // These lose nothing.
+    for text in [
+        r#"{"key":"a","value":"1","note":null,"revision":"2"}"#,
+        "key,value,owner\na,1,\n",
+    ] {
+        assert_eq!(read(text).pairs(), ["a=1"]);
+    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn with(text: &str, format: Format, rule: Rule, documents: &[u32]) -> Outcome {
+fn with(text: &str, format: Format, rule: OnConflict, documents: &[u32]) -> Outcome {
     let options = Options {
         path: None,
         format: Some(format),
@@ -24,7 +24,7 @@ fn a_repeated_key_is_reported_with_both_lines() {
         (Format::Yaml, "\na/b: 1\na:\n  b: 2\n"),
         (Format::Toml, "\n\"a/b\" = 1\n[a]\nb = 2\n"),
     ] {
-        for rule in [Rule::KeepFirst, Rule::KeepLast] {
+        for rule in [OnConflict::Skip, OnConflict::Overwrite] {
             let outcome = with(text, format, rule, &[]);
             let warning = &outcome.warnings[0];
             assert!(
@@ -38,7 +38,10 @@ fn a_repeated_key_is_reported_with_both_lines() {
                 .filter(|it| it.is_repeat);
             assert_eq!(Vec::from_iter(repeats.map(|it| it.line)), [4]);
         }
-        refuses(with(text, format, Rule::Refuse, &[]), "is also in line 2");
+        refuses(
+            with(text, format, OnConflict::Fail, &[]),
+            "is also in line 2",
+        );
     }
 }
 
@@ -50,7 +53,7 @@ fn the_rule_of_a_format_comes_first() {
         Format::Systemd,
         Format::Properties,
     ] {
-        let outcome = with("A=1\nB=2\nA=3\n", format, Rule::Refuse, &[]);
+        let outcome = with("A=1\nB=2\nA=3\n", format, OnConflict::Fail, &[]);
         assert_eq!(
             outcome.warnings,
             ["line 3 replaces the value of line 1 for key \"A\""]
@@ -63,11 +66,11 @@ fn the_rule_of_a_format_comes_first() {
         (Format::Yaml, "z:\n  a:\n    x: 1\n  a: 2\n"),
         (Format::Yaml, "z:\n  <<: {a: 1}\n\n  <<: {a: 2}\n"),
     ] {
-        let outcome = with(text, format, Rule::KeepLast, &[]);
+        let outcome = with(text, format, OnConflict::Overwrite, &[]);
         refuses(outcome, "line 4: the name \"a\" is also in line 2");
     }
     refuses(
-        with("a = 1\na = 2\n", Format::Toml, Rule::KeepLast, &[]),
+        with("a = 1\na = 2\n", Format::Toml, OnConflict::Overwrite, &[]),
         "line 2: duplicate key",
     );
     refuses(
@@ -84,17 +87,17 @@ fn the_rule_of_a_format_comes_first() {
 fn documents_can_be_chosen() {
     let yaml =
         "---\ndb: {url: a, user: u}\nl: [1, 2]\n---\n---\ndb: {url: b}\nl: [3]\n---\n- !x y\n";
-    let chosen = |documents| with(yaml, Format::Yaml, Rule::Refuse, documents);
+    let chosen = |documents| with(yaml, Format::Yaml, OnConflict::Fail, documents);
     assert_eq!(chosen(&[2]).pairs(), ["db/url=b", "l/0=3"]);
     assert_eq!(chosen(&[1, 2]).pairs(), ["db/url=b", "db/user=u", "l/0=3"]);
     refuses(chosen(&[4]), "there is no document 4");
 
     let properties = "a=1\nb=1\n#---\nb=2\n";
-    let chosen = |documents| with(properties, Format::Properties, Rule::Refuse, documents);
+    let chosen = |documents| with(properties, Format::Properties, OnConflict::Fail, documents);
     assert_eq!(chosen(&[1]).pairs(), ["a=1", "b=1"]);
     assert_eq!(chosen(&[1, 2]).pairs(), ["a=1", "b=2"]);
     refuses(
-        with("A=1", Format::Env, Rule::Refuse, &[1]),
+        with("A=1", Format::Env, OnConflict::Fail, &[1]),
         "has no documents",
     );
 }
@@ -106,7 +109,7 @@ fn without_a_choice_no_document_overrides_another() {
             with(
                 &format!("a: 1\n{separator}\n{second}\n"),
                 format,
-                Rule::Refuse,
+                OnConflict::Fail,
                 &[],
             )
         };
