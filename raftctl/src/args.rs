@@ -14,7 +14,7 @@ use common::{
 };
 
 use crate::output::{
-    Failure, Record,
+    Failure, Output, Record,
     text::{exact, from_base64},
 };
 
@@ -76,6 +76,35 @@ pub(crate) struct PrefixArgs {
 impl PrefixArgs {
     pub(crate) fn get(&self) -> Option<&Bytes> {
         self.prefix.as_ref().or(self.prefix_option.as_ref())
+    }
+}
+
+/// The rows that a terminal shows by default. Nobody reads thousands.
+pub(crate) const TERMINAL_ROWS: u64 = 100;
+
+/// The part of a list that is printed.
+#[derive(clap::Args, Debug)]
+pub(crate) struct PageArgs {
+    /// Print at most this many rows [default: 100 in a table on a terminal, else all]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) limit: Option<u64>,
+    /// Print all rows, even on a terminal
+    #[arg(long, conflicts_with = "limit")]
+    pub(crate) all: bool,
+    /// Continue a list that ended at --limit
+    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
+    pub(crate) page: Option<Bytes>,
+}
+
+impl PageArgs {
+    pub(crate) fn is_given(&self) -> bool {
+        self.limit.is_some() || self.page.is_some() || self.all
+    }
+
+    /// Returns the most rows to print.
+    pub(crate) fn rows(&self, output: &Output) -> Option<u64> {
+        let default = output.screenful(TERMINAL_ROWS).filter(|_| !self.all);
+        self.limit.or(default)
     }
 }
 

@@ -19,13 +19,10 @@ async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
     for (line, code, hint) in [
         ("get config app", 3, list),
         ("get config app/ --all", 3, list),
-        ("get config app/ --default x", 0, list),
         ("touch config app/ --no-ttl", 3, list),
         ("groups config app/", 3, list),
         ("bloom info config app/", 3, list),
-        ("hll count config app/", 0, list),
         ("history purge config app/ --yes", 0, list),
-        ("del -q config app/", 2, prefix),
         ("history config app", 0, prefix),
         ("history config old/", 0, "use --prefix old/ "),
         ("diff config app/ --from @", 0, prefix),

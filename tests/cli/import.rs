@@ -204,13 +204,6 @@ async fn items_from_a_pipe_are_text_unless_they_are_raw() {
     checked.prints("ada\tmaybe\nbo b\tmaybe\n");
     let spaced = raftctl.run_with_input(b"ada\r\rada \rbo b\t", &check);
     assert_eq!(spaced.text().matches("\tno\n").count(), 2, "{spaced:?}");
-    assert!(
-        spaced
-            .stderr
-            .starts_with("warning: line 3 ends with a space"),
-        "{spaced:?}"
-    );
-    assert_eq!(spaced.stderr.lines().count(), 1);
     let add = ["-q", "hll", "add", "default", "all", "--raw"];
     raftctl.run_with_input(b"a\r\na\n\n", &add).prints("");
     let count = raftctl.run(&["hll", "count", "default", "all"]);

@@ -6,7 +6,7 @@ use crate::{
 };
 
 /// Starts a node that waits to be added, and returns its index.
-async fn waiting(cluster: &mut Cluster) -> usize {
+pub(super) async fn waiting(cluster: &mut Cluster) -> usize {
     let index = cluster.add(&["--wait"]);
     cluster.member(index).start();
     wait_for("the node waits", async || {

@@ -21,6 +21,7 @@ mod long_running;
 mod marks;
 mod members;
 mod outages;
+mod partial;
 mod pictures;
 mod printed;
 mod redis;

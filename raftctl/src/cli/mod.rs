@@ -497,7 +497,7 @@ impl Command {
             Self::Bloom(command) => vec![command.need()],
             Self::Groups(args) => vec![args.need()],
             Self::Lock(args) => vec![args.need()],
-            Self::Elect(args) => Vec::from_iter(args.need()),
+            Self::Elect(args) => vec![args.need()],
             Self::Register(args) => vec![args.need()],
             Self::Put(_) | Self::Touch(_) | Self::Incr(_) | Self::Edit(_) | Self::Undo(_) => {
                 Vec::from_iter(only.map(|(namespace, key)| Need::write(namespace, key)))

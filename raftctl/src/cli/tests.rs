@@ -102,6 +102,10 @@ fn no_part_of_a_line_is_ignored_or_misread() {
         "put ns k --value --if-absent",
         "put ns k -h",
         "put ns k -o",
+        "put ns k -y",
+        "put --ttl 1h ns k -qy",
+        "elect ns name -- ./job",
+        "elect ns name --observe -- ./job",
         "-e a:1 get ns k -e b:1",
         "-e a:1 get ns k --local",
         "ns -o json ls -o plain",
@@ -120,6 +124,10 @@ fn no_part_of_a_line_is_ignored_or_misread() {
     for line in [
         "del ns --prefix=--dry-run",
         "del ns --prefix -x",
+        "put -q ns k",
+        "put ns k - -q",
+        "put ns k --ttl 1h -q",
+        "-e redis://a:1/0 get ns k",
         "get ns k --default -1",
         "put ns k --value -----BEGIN",
         "exec ns -- program --prefix --help",
@@ -141,6 +149,15 @@ fn a_usage_error_repeats_no_part_of_a_value() {
         ("put ns password my s3cret", "quotes"),
         ("put ns password --Xs3cret", "--value=TEXT"),
         ("put ns password s3cret --if-absnt", "--if-absent"),
+        ("exec ns app/ PW=s3cret -- job", "unexpected argument"),
+        ("elect ns name v PW=s3cret job", "write -- before"),
+        ("register ns k v PW=s3cret job", "write -- before"),
+        ("register ns k --s3cret", "--value=TEXT"),
+        ("hll add ns k --s3cret", "--value=TEXT"),
+        ("bloom check ns k --s3cret", "--value=TEXT"),
+        ("bloom info ns k s3cret", "unexpected argument"),
+        ("-e redis://a?password=s3cret status", "HOST:PORT"),
+        ("get ns k --metta", "'--metta'"),
     ] {
         let error = parse(line).unwrap_err().to_string();
         assert!(error.contains(tip) && !error.contains("s3cret"), "{error}");

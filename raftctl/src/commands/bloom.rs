@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use common::{BloomFilter, Error, Rejection};
+use tokio::sync::mpsc::Receiver;
 
 use super::{
     Invocation,
@@ -24,14 +25,12 @@ that it has. It needs about 1.5 bytes per item for 1 %, and 2.5 for 0.01 %. When
 Plain output: ITEMS, CAPACITY, ERROR_RATE, EXPANSION, BYTES.";
 
 const ADD: &str = "\
-If the filter does not exist, it is created for 100 items with an error rate of 1 %, and grows. \
-Without items on the command line, each line of a pipe is one. They are added in parts of 1,000.
+If the filter does not exist, it is created for 100 items with an error rate of 1 %, and grows.
 
 Plain output: ADDED (without those that the filter seemed to have), ITEMS (as given).";
 
 const CHECK: &str = "\
-The exit code is 0 if the filter may have all items, and 3 if one is certainly absent. Without items \
-on the command line, each line of a pipe is one.
+The exit code is 0 if the filter may have all items, and 3 if one is certainly absent.
 
 Plain output: ITEM, FOUND (maybe or no).";
 
@@ -70,11 +69,11 @@ pub(crate) enum Command {
     Info(KeyArgs),
 }
 
-/// A filter, and items for it.
+/// A sketch, and items for it.
 #[derive(clap::Args, Debug)]
 pub(crate) struct ItemsArgs {
     #[command(flatten)]
-    at: KeyArgs,
+    pub(super) at: KeyArgs,
     /// Items; by default, read the lines of a pipe
     #[arg(value_name = "ITEM", allow_negative_numbers = true, value_parser = bytes())]
     items: Vec<Bytes>,
@@ -87,8 +86,9 @@ pub(crate) struct ItemsArgs {
 }
 
 impl ItemsArgs {
-    fn all(&self) -> Vec<Bytes> {
-        [&self.items[..], &self.texts].concat()
+    /// Starts to read the items, in [parts](input::items).
+    pub(super) fn parts(&self) -> Result<Receiver<Result<Vec<Bytes>, Failure>>, Failure> {
+        input::items(&[&self.items[..], &self.texts].concat(), self.raw)
     }
 }
 
@@ -154,10 +154,6 @@ impl Command {
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let space = async |at: &KeyArgs| {
-        let client = invocation.connect().await?;
-        Ok::<_, Failure>(client.namespace(&at.namespace))
-    };
 
     match command {
         Command::Create {
@@ -171,7 +167,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             // A filter with an expansion of 0 never grows.
             let expansion = if *fixed { 0 } else { *expansion };
             let filter = BloomFilter::new(*capacity, *error_rate, expansion)?;
-            let space = space(at).await?;
+            let space = invocation.connect().await?.namespace(&at.namespace);
             let created = space.bloom_create(at.key.clone(), filter.clone()).await;
 
             // With `--if-not-exists`, an existing filter is no error, unless it differs from the requested one.
@@ -192,8 +188,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done(&describe(at, &filter))
         }
         Command::Add(args) => {
-            let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
-            let space = space(at).await?;
+            let (at, mut parts) = (&args.at, args.parts()?);
+            let space = invocation.connect().await?.namespace(&at.namespace);
 
             // Each part is a separate write, so a failure says how many items were stored before it. `given` counts the
             // items so far, and `added` those that were new to the filter.
@@ -220,8 +216,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done_as(&record, text)
         }
         Command::Check(args) => {
-            let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
-            let space = space(at).await?;
+            let (at, mut parts) = (&args.at, args.parts()?);
+            let space = invocation.connect().await?.namespace(&at.namespace);
 
             // Print the results part by part. One absent item is enough for the exit code `NOT_FOUND`.
             let (mut table, mut exit) = (Table::default(), Exit::OK);

@@ -1,11 +1,12 @@
 //! `raftctl count`.
 
-use common::types::WatchTarget;
+use common::types::{Count, WatchTarget};
 
 use super::{Invocation, get::staleness};
 use crate::{
     args::{PastArgs, PrefixArgs, ReadArgs},
     mistakes::pattern,
+    operations::state,
     output::{Failure, Record, Value},
 };
 
@@ -34,28 +35,19 @@ impl Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let consistency = args.read.consistency()?;
-    let prefix = args.prefix.get();
+    let (moment, consistency) = (args.past.moment(), args.read.consistency()?);
+    let prefix = args.prefix.get().cloned().unwrap_or_default();
     let mut client = invocation.connect().await?;
     // A stale read must work without a leader.
-    if prefix.is_some() && !consistency.is_stale() {
+    if !prefix.is_empty() && !consistency.is_stale() {
         client = invocation.for_many_keys(&client).await?;
     }
-    let space = client.namespace(&args.namespace);
-    let mut count = space
-        .count(prefix.cloned().unwrap_or_default())
-        .consistency(consistency);
-    if let Some(moment) = args.past.moment() {
-        count = count.at(moment);
-    }
-    let reply = count.reply().await?;
-    if let (0, Some(prefix)) = (reply.count, prefix) {
-        let (prefix, state) = (
-            WatchTarget::Prefix(prefix.clone()),
-            (args.past.moment(), consistency),
-        );
-        pattern::check(&args.namespace, prefix, state, &client).await?;
-    }
+
+    let target = WatchTarget::Prefix(prefix.clone());
+    pattern::check(&args.namespace, target, (moment, consistency), &client).await?;
+    let namespace = args.namespace.clone();
+    let reply = state::read(&client, Count { namespace, prefix }, moment, consistency).await?;
+
     let record = Record::new()
         .json("namespace", &args.namespace)
         .field("count", reply.count)

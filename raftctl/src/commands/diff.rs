@@ -35,10 +35,7 @@ duration reaches back further than the namespace, the namespace counts as empty 
 grant on the whole namespace.
 
 To compare a namespace with a file, use `raftctl import NS FILE --replace --dry-run`. To compare two \
-namespaces, compare their exports:
-  left=$(raftctl export dev --format yaml) &&
-    right=$(raftctl export prod --format yaml) &&
-    diff <(echo \"$left\") <(echo \"$right\")
+namespaces, compare their exports.
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 

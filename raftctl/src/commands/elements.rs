@@ -1,13 +1,12 @@
 //! How `raftctl get` prints the elements of a collection.
 
-use bytes::Bytes;
 use common::{
     Client, json,
     types::{Consistency, Element, Moment, ReadElements},
 };
 
 use crate::{
-    args::{KeyArgs, parse_page},
+    args::{KeyArgs, PageArgs},
     mistakes::folder,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone,
@@ -15,29 +14,6 @@ use crate::{
         text::{base64, quote},
     },
 };
-
-/// The default limit on a terminal.
-const TERMINAL_LIMIT: u64 = 100;
-
-/// The options that choose the elements of a collection.
-#[derive(clap::Args, Debug)]
-pub(super) struct PageArgs {
-    /// Print at most this many elements of a collection [default: 100 in a table on a terminal, else all]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    limit: Option<u64>,
-    /// Continue with the next elements of a collection
-    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
-    page: Option<Bytes>,
-    /// Print all elements of a collection, even on a terminal
-    #[arg(long, conflicts_with = "limit")]
-    pub(super) all: bool,
-}
-
-impl PageArgs {
-    pub(super) fn is_given(&self) -> bool {
-        self.limit.is_some() || self.page.is_some() || self.all
-    }
-}
 
 /// Prints elements, and the token of the next page if there is one.
 pub(super) async fn print(
@@ -50,8 +26,7 @@ pub(super) async fn print(
     let mut read = ReadElements::new(namespace, key.clone());
     read.page.clone_from(&args.page);
     // `left` is the number of elements that may still be printed, if there is a limit.
-    let default_limit = output.screenful(TERMINAL_LIMIT).filter(|_| !args.all);
-    let mut left = args.limit.or(default_limit);
+    let mut left = args.rows(output);
     let mut table = Table::default();
 
     loop {

@@ -22,13 +22,9 @@ use common::{
 use data_encoding::HEXLOWER;
 use serde_json::json;
 
-use super::{
-    Invocation, bloom,
-    elements::{self, PageArgs},
-    hll,
-};
+use super::{Invocation, bloom, elements, hll};
 use crate::{
-    args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
+    args::{KeyArgs, PageArgs, PastArgs, ReadArgs, bytes, parse_duration},
     mistakes::{folder, pattern},
     operations::types::{self, kind::Type},
     output::{
@@ -44,8 +40,7 @@ characters. If the key does not exist, or does not appear within --wait, the exi
 
 Plain output with --meta: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. A stale \
 read adds APPLIED, the log index that the member had applied, and AGE_MS, the time since it last \
-heard from a leader. With --default, a missing key has the revision 0, which `put --if-revision` \
-accepts.
+heard from a leader.
 
 For a list, set, sorted set or stream, it prints the elements, or with --meta the key. A hash is \
 JSON, unless it is a collection and you add --limit or --all; beyond 8 MiB, you must. \

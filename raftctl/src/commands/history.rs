@@ -239,8 +239,8 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         printed += page.changes.len() as u64;
 
         // A key without any change may be meant as a folder.
-        if let (0, None, Some(key)) = (printed, &page.next, &args.selection.key) {
-            folder::note(namespace, key, &client, output).await;
+        if printed == 0 && page.next.is_none() {
+            scope.note_folder(&client, output).await;
         }
 
         // Continue with the next page. At the end, print the token for more changes, or say why the list is empty.

@@ -2,26 +2,23 @@
 
 use bytes::Bytes;
 use common::{
-    Error, HyperLogLog, Rejection,
-    client::Namespace,
+    Client, Error, HyperLogLog, Rejection,
     types::{Edit, Entry, ValueChange, WatchTarget},
 };
 use serde_json::json;
 
-use super::Invocation;
+use super::{Invocation, bloom::ItemsArgs};
 use crate::{
-    args::{KeyArgs, bytes},
+    args::bytes,
     mistakes::{
         grant::Need,
         pattern::{self, CURRENT},
     },
     output::{Failure, Record, Value, text::counted},
-    system::input,
 };
 
 const ADD: &str = "\
-The key is created if it does not exist. It needs at most 12 KiB, however many elements it has. \
-Without elements on the command line, each line of a pipe is one.
+The key is created if it does not exist. It needs at most 12 KiB, however many elements it has.
 
 Plain output: ELEMENTS (as given, duplicates included), REVISION.";
 
@@ -38,19 +35,7 @@ Plain output: REVISION.";
 pub(crate) enum Command {
     /// Add elements
     #[command(after_help = ADD)]
-    Add {
-        #[command(flatten)]
-        at: KeyArgs,
-        /// Elements; by default, read the lines of a pipe
-        #[arg(value_name = "ELEMENT", allow_negative_numbers = true, value_parser = bytes())]
-        elements: Vec<Bytes>,
-        /// An element, which may be any text; can be repeated
-        #[arg(long = "value", value_name = "TEXT", conflicts_with = "elements", allow_hyphen_values = true, value_parser = bytes())]
-        texts: Vec<Bytes>,
-        /// Keep the exact bytes of each line, also blank lines and carriage returns
-        #[arg(long)]
-        raw: bool,
-    },
+    Add(ItemsArgs),
     /// Count the distinct elements of one or more keys
     #[command(after_help = COUNT)]
     Count {
@@ -80,7 +65,7 @@ impl Command {
     /// Returns the keys that grants must cover.
     pub(crate) fn needs(&self) -> Vec<Need<'_>> {
         match self {
-            Self::Add { at, .. } => vec![Need::write(&at.namespace, &at.key)],
+            Self::Add(ItemsArgs { at, .. }) => vec![Need::write(&at.namespace, &at.key)],
             Self::Count { namespace, keys } => {
                 keys.iter().map(|key| Need::read(namespace, key)).collect()
             }
@@ -99,14 +84,9 @@ impl Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     match command {
-        Command::Add {
-            at,
-            elements,
-            texts,
-            raw,
-        } => {
+        Command::Add(args) => {
             // Add the elements to a local sketch, so that one write merges them all into the key.
-            let mut parts = input::items(&[&elements[..], texts].concat(), *raw)?;
+            let (at, mut parts) = (&args.at, args.parts()?);
             let (mut all, mut given) = (HyperLogLog::new(), 0);
             while let Some(part) = parts.recv().await {
                 let part = part?;
@@ -131,11 +111,11 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
 
         Command::Count { namespace, keys } => {
+            let client = invocation.connect().await?;
+            check_sources(namespace, keys, &client).await?;
+
             // `get_many` reads one state, however many keys there are.
-            let entries = sources(namespace, keys, invocation)
-                .await?
-                .get_many(keys.clone())
-                .await?;
+            let entries = client.namespace(namespace).get_many(keys.clone()).await?;
             let mut all = HyperLogLog::new();
             for Entry { key, value, .. } in entries.into_iter().flatten() {
                 let namespace = namespace.clone();
@@ -157,7 +137,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             to,
             from,
         } => {
-            let space = sources(namespace, from, invocation).await?;
+            let client = invocation.connect().await?;
+            check_sources(namespace, from, &client).await?;
+            let space = client.namespace(namespace);
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
 
             let record = Record::new()
@@ -170,17 +152,12 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     }
 }
 
-/// Connects to read keys. A missing one counts as empty, so a pattern or a folder would go unnoticed.
-async fn sources(
-    name: &str,
-    keys: &[Bytes],
-    invocation: &Invocation,
-) -> Result<Namespace, Failure> {
-    let client = invocation.connect().await?;
+/// A missing key counts as empty, so a pattern or a folder would go unnoticed.
+async fn check_sources(namespace: &str, keys: &[Bytes], client: &Client) -> Result<(), Failure> {
     for key in keys {
-        pattern::check(name, WatchTarget::Key(key.clone()), CURRENT, &client).await?;
+        pattern::check(namespace, WatchTarget::Key(key.clone()), CURRENT, client).await?;
     }
-    Ok(client.namespace(name))
+    Ok(())
 }
 
 /// Describes a value in a list of keys, if it is a HyperLogLog.

@@ -10,8 +10,7 @@ use crate::{
 };
 
 const DETAILS: &str = "\
-The value is a decimal number between -2^63 and 2^63-1. Whitespace around it is ignored, so a \
-number written through a pipe works. A missing key counts as 0. An existing counter keeps \
+The value is a decimal number of 64 bits, and a missing key counts as 0. An existing counter keeps \
 its TTL, so --ttl limits how often something happens in a window of time.
 
 The default output is a sentence, even in a pipe or with --quiet. A script takes the first field of -o plain.

@@ -8,16 +8,13 @@ use super::{
     get::{entry, staleness},
 };
 use crate::{
-    args::{PastArgs, PrefixArgs, ReadArgs, bytes, parse_page},
+    args::{PageArgs, PastArgs, PrefixArgs, ReadArgs, TERMINAL_ROWS, bytes},
     mistakes::pattern,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone, Value,
         text::{base64, quote},
     },
 };
-
-/// The default limit on a terminal, where nobody reads thousands of rows.
-const TERMINAL_LIMIT: u64 = 100;
 
 const DETAILS: &str = "\
 Lists keys in order, as they were at one revision. If --limit leaves more keys, the token for --page \
@@ -42,15 +39,8 @@ pub(crate) struct Args {
     /// Stop before this key
     #[arg(long, value_name = "KEY", allow_hyphen_values = true, value_parser = bytes())]
     end: Option<Bytes>,
-    /// Print at most this many keys [default: 100 in a table on a terminal, else all]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    limit: Option<u64>,
-    /// Print all keys, even on a terminal
-    #[arg(long, conflicts_with = "limit")]
-    all: bool,
-    /// Continue a list that ended at --limit
-    #[arg(long, value_name = "TOKEN", value_parser = parse_page)]
-    page: Option<Bytes>,
+    #[command(flatten)]
+    part: PageArgs,
     /// Print only the keys; with -o plain, there is no header
     #[arg(long)]
     keys_only: bool,
@@ -95,15 +85,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let consistency = args.read.consistency()?;
     let moment = args.past.moment();
     let client = invocation.connect().await?;
-    let default_limit = output.screenful(TERMINAL_LIMIT).filter(|_| !args.all);
-    let limit = args.limit.or(default_limit);
+    let limit = args.part.rows(output);
 
     let mut list = List {
         namespace: args.namespace.clone(),
         prefix: args.prefix.get().cloned().unwrap_or_default(),
         start: args.start.clone(),
         end: args.end.clone(),
-        page: args.page.clone(),
+        page: args.part.page.clone(),
         reverse: args.reverse,
         keys_only: args.keys_only || args.null,
         ..List::default()
@@ -141,9 +130,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let is_last = reply.next.is_none() || limit == Some(printed);
         if is_last {
             if let Some(next) = reply.next {
-                if args.limit.is_none() {
+                if args.part.limit.is_none() {
                     output.note(format!(
-                        "a terminal shows {TERMINAL_LIMIT} keys; give a prefix for fewer, or --all for all"
+                        "a terminal shows {TERMINAL_ROWS} keys; give a prefix for fewer, or --all for all"
                     ));
                 }
                 output.next_page(&base64(&next));
@@ -158,10 +147,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
 
             if reply.staleness.is_some() {
-                output.note(format!(
-                    "stale read: {}",
-                    staleness(reply.staleness).summary()
-                ));
+                let age = staleness(reply.staleness).summary();
+                output.note(format!("stale read: {age}"));
             }
             return Ok(());
         }

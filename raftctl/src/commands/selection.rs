@@ -10,7 +10,7 @@ use common::{
 
 use crate::{
     args::bytes,
-    mistakes::folder,
+    mistakes::folder::{self, Takes},
     output::{
         Output,
         shell::{option, word},
@@ -91,10 +91,14 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Notes that the key is a folder, after a command has found no change of it.
+    /// Warns that the key is a folder, after a command has found no change of it.
     pub(super) async fn note_folder(&self, client: &Client, output: &Output) {
-        if let Some(key) = self.key() {
-            folder::note(self.namespace, key, client, output).await;
+        // A quiet script may well miss `job1` beside `job10`, but `jobs/` is a mistake.
+        if let Some(key) = self.key()
+            && (folder::is_named_like(key) || !output.is_quiet())
+            && let Some(hint) = folder::hint(self.namespace, key, Takes::PastPrefix, client).await
+        {
+            output.warn(hint);
         }
     }
 

@@ -191,7 +191,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 async fn note_missing(name: &str, client: &Client, output: &Output) {
     let described = client.describe_namespace(name).stale().await;
     if let Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) = described {
-        let guess = typo::guess(name, client).await;
+        let similar = typo::similar_namespace(name, client).await;
+        let guess = similar.map_or(String::new(), |other| format!("; did you mean {other:?}?"));
         output.note(format!("namespace {name:?} does not exist yet{guess}"));
     }
 }

@@ -8,9 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::Client;
 
-use crate::output::{
-    Failure, Hint, Output, command, error::argument, hint, shell::option, text::quote,
-};
+use crate::output::{Failure, Hint, command, error::argument, hint, shell::option, text::quote};
 
 /// A hint must not hold back a command for longer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -120,20 +118,6 @@ async fn first(namespace: &str, prefix: &Bytes, takes: Takes, client: &Client) -
             Some(change.event.key)
         }
         entry => entry.map(|entry| entry.key),
-    }
-}
-
-/// Prints the hint for a key without changes, although the command succeeds.
-pub(crate) async fn note(namespace: &str, key: &Bytes, client: &Client, output: &Output) {
-    // A quiet script may well miss `job1` beside `job10`, but `jobs/` is a mistake.
-    let is_mistake = is_named_like(key);
-    if (is_mistake || !output.is_quiet())
-        && let Some(hint) = hint(namespace, key, Takes::PastPrefix, client).await
-    {
-        match is_mistake {
-            true => output.warn(hint),
-            false => output.note(hint),
-        }
     }
 }
 

@@ -35,8 +35,7 @@ pub(crate) async fn check(
     (moment, consistency): State,
     client: &Client,
 ) -> Result<(), Failure> {
-    let (WatchTarget::Key(name) | WatchTarget::Prefix(name)) = &target;
-    let is_key = matches!(target, WatchTarget::Key(_));
+    let (name, is_key) = (target.prefix(), matches!(target, WatchTarget::Key(_)));
 
     // The other meaning: keys that begin with `stem`, and whose rest matches `pattern`.
     let is_folder = is_key && folder::is_named_like(name);
@@ -71,18 +70,15 @@ pub(crate) async fn check(
 
     // A key sorts before all others that begin with it.
     let literal = first(name, b"*").await?;
-    if literal.is_some_and(|key| !is_key || key == name) {
+    if literal.is_some_and(|key| target.includes(&key)) {
         return Ok(());
     }
     let Some(meant) = first(&stem, &pattern).await? else {
         return Ok(());
     };
 
-    let message = format!(
-        "{mistake}, so {} does not match {}",
-        quote(name),
-        quote(meant)
-    );
+    let (name, meant) = (quote(name), quote(meant));
+    let message = format!("{mistake}, so {name} does not match {meant}");
     let list = subcommand("ls", &[namespace.as_bytes()], &option("prefix", stem));
     let hint = hint![command(list), " lists keys by their prefix"];
     Err(Failure::usage(message, hint).unchanged())

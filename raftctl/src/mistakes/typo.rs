@@ -26,14 +26,6 @@ fn closest<'a>(name: &str, names: &[&'a str]) -> Option<&'a str> {
     get_close_matches(name, &others, 1, SIMILARITY).pop()
 }
 
-/// Returns `; did you mean "default"?`, or nothing.
-pub(crate) async fn guess(name: &str, client: &Client) -> String {
-    match similar_namespace(name, client).await {
-        Some(similar) => format!("; did you mean {similar:?}?"),
-        None => String::new(),
-    }
-}
-
 /// Notes that a write has created a namespace.
 pub(crate) fn note_created(name: &str, output: &Output) {
     output.note(format!("created namespace {name:?}"));

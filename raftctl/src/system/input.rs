@@ -11,7 +11,7 @@ use bytes::Bytes;
 use common::{Error, task, transport::MAX_REPLY_BYTES, types::DEFAULT_MAX_VALUE_BYTES};
 use tokio::sync::mpsc::{self, Receiver};
 
-use crate::output::{Failure, warning};
+use crate::output::Failure;
 
 /// The maximum number of items in a part.
 const MAX_ITEMS: usize = 1000;
@@ -104,7 +104,7 @@ pub(crate) fn items(
     // Read in another thread, because a pipe may block. It reports through the channel, so nobody awaits it.
     let reading = task::blocking(move || {
         let mut given = arguments.into_iter().map(Ok).peekable();
-        let mut lines = Lines::new(io::stdin(), is_raw).items();
+        let mut lines = Lines::new(io::stdin(), is_raw);
         let items: &mut dyn Iterator<Item = _> = match given.peek() {
             Some(_) => &mut given,
             None => &mut lines,
@@ -147,8 +147,6 @@ pub(crate) async fn first_line() -> Result<Option<Bytes>, Failure> {
 struct Lines {
     input: BufReader<Box<dyn Read>>,
     is_raw: bool,
-    /// The number of the latest line.
-    number: u64,
     follows_return: bool,
 }
 
@@ -160,7 +158,6 @@ impl Lines {
                 false => Box::new(common::text::decode(input)),
             }),
             is_raw,
-            number: 0,
             follows_return: false,
         }
     }
@@ -187,28 +184,10 @@ impl Lines {
                 return Err(Error::too_large("line", line.len() + 1, limit, "fixed").into());
             }
             if end.is_some() || length == 0 {
-                self.number += 1;
                 self.follows_return = end == Some(b'\r');
                 return Ok((end.is_some() || !line.is_empty()).then(|| line.into()));
             }
         }
-    }
-
-    /// Returns the items. Warns once of spaces at the end of one, because nobody sees them.
-    fn items(mut self) -> impl Iterator<Item = Result<Bytes, Failure>> {
-        let mut may_warn = !self.is_raw;
-        std::iter::from_fn(move || {
-            let item = self.next()?;
-            if item.as_ref().is_ok_and(|it| it.trim_ascii_end() != it)
-                && std::mem::take(&mut may_warn)
-            {
-                warning(&format!(
-                    "line {} ends with a space or a tab, which is part of its item; later lines may, too",
-                    self.number
-                ));
-            }
-            Some(item)
-        })
     }
 }
 

@@ -84,13 +84,9 @@ pub(super) async fn create(
 
     // Only a default TTL turns the history off without being asked.
     if space.history.is_none() && space.cache.is_none() && !change.names_history() {
-        let set = format!(
-            "{} ns set {} --history 24h",
-            invocation.program(),
-            word(name)
-        );
+        let (program, name) = (invocation.program(), word(name));
         output.note(format!(
-            "a namespace with a default TTL keeps no history, so its changes cannot be undone; to keep one: {set}"
+            "a namespace with a default TTL keeps no history, so its changes cannot be undone; to keep one: {program} ns set {name} --history 24h"
         ));
     }
     Ok(())

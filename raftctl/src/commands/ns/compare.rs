@@ -1,9 +1,11 @@
 //! Compares a namespace that exists with the settings of `ns create --if-not-exists`, or of an import.
 
+use std::time::Duration;
+
 use bytesize::ByteSize;
 use common::{
     protocol::{Configure, Description},
-    types::Change,
+    types::NamespaceSettings,
 };
 
 use super::Invocation;
@@ -30,46 +32,23 @@ pub(super) fn require(
 
 /// Returns the named settings that the namespace does not have.
 pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) -> Differences {
-    let (found, history) = (space.info.settings, space.history.as_ref());
-    let (age, bytes) = history.map(|it| (it.max_age, it.max_bytes)).unzip();
-    let quotas = &wanted.limits;
-    let number = |number: u64| number.to_string();
-    let duration = |duration| exact(duration).replace(' ', "");
+    let (found, quotas) = (space.info.settings, &wanted.limits);
+    let history = space.history.as_ref();
+    let (age, bytes) = history.map(|kept| (kept.max_age, kept.max_bytes)).unzip();
 
-    // Compare the limits as they are typed on a command line. `typed` gives `None` for a limit that is not named.
-    let limits = [
-        (
-            "max-keys",
-            typed(found.max_keys, quotas.max_keys, number, "none"),
-        ),
-        (
-            "max-bytes",
-            typed(found.max_bytes, quotas.max_bytes, exact_size, "none"),
-        ),
-        (
-            "max-value",
-            typed(
-                found.max_value_bytes,
-                quotas.max_value_bytes,
-                exact_size,
-                "none",
-            ),
-        ),
-        (
-            "default-ttl",
-            typed(found.default_ttl, quotas.default_ttl, duration, "none"),
-        ),
-        ("history", typed(age, wanted.history_age, duration, "off")),
-        (
-            "history-bytes",
-            typed(bytes.flatten(), wanted.history_bytes, exact_size, "default"),
-        ),
-    ];
+    // A limit that is not named stays as it is, so it makes no difference.
+    let (mut changed, mut new_age, mut new_bytes) = (found, age, bytes.flatten());
+    quotas.max_keys.apply(&mut changed.max_keys);
+    quotas.max_bytes.apply(&mut changed.max_bytes);
+    quotas.max_value_bytes.apply(&mut changed.max_value_bytes);
+    quotas.default_ttl.apply(&mut changed.default_ttl);
+    wanted.history_age.apply(&mut new_age);
+    wanted.history_bytes.apply(&mut new_bytes);
+
     let mut differences = Differences::default();
-    for (option, limit) in limits {
-        if let Some((found, wanted)) = limit {
-            differences.compare(option, found, wanted);
-        }
+    let found = typed(found, age, bytes.flatten());
+    for ((option, found), (_, wanted)) in found.iter().zip(typed(changed, new_age, new_bytes)) {
+        differences.compare(option, found, wanted);
     }
 
     let switch = |is_on| if is_on { "on" } else { "off" };
@@ -80,30 +59,30 @@ pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) 
         differences.compare("evict", switch(space.cache.is_some()), switch(wanted));
     }
     if let Some(wanted) = wanted.evict_policy {
-        differences.compare(
-            "evict-policy",
-            super::policy(space.cache).unwrap_or("none"),
-            wanted.as_str(),
-        );
+        let found = super::policy(space.cache).unwrap_or("none");
+        differences.compare("evict-policy", found, wanted.as_str());
     }
 
     differences
 }
 
-/// Returns a limit and the requested one as they are typed, if one is requested.
-fn typed<T>(
-    found: Option<T>,
-    wanted: Change<T>,
-    text: impl Fn(T) -> String,
-    none: &str,
-) -> Option<(String, String)> {
-    let limit = match wanted {
-        Change::Keep => return None,
-        Change::Clear => None,
-        Change::Set(limit) => Some(limit),
-    };
-    let text = |limit: Option<T>| limit.map_or_else(|| none.to_owned(), &text);
-    Some((text(found), text(limit)))
+/// Returns the options for limits and for a history, with their values as they are typed.
+fn typed(
+    limits: NamespaceSettings,
+    age: Option<Duration>,
+    bytes: Option<u64>,
+) -> [(&'static str, String); 6] {
+    let duration = |duration| exact(duration).replace(' ', "");
+    let keys = limits.max_keys.map(|keys| keys.to_string());
+    [
+        ("max-keys", keys, "none"),
+        ("max-bytes", limits.max_bytes.map(exact_size), "none"),
+        ("max-value", limits.max_value_bytes.map(exact_size), "none"),
+        ("default-ttl", limits.default_ttl.map(duration), "none"),
+        ("history", age.map(duration), "off"),
+        ("history-bytes", bytes.map(exact_size), "default"),
+    ]
+    .map(|(option, limit, unset)| (option, limit.unwrap_or(unset.to_owned())))
 }
 
 /// Returns a size with a unit, unless that would round it.

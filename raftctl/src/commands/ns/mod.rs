@@ -32,9 +32,7 @@ const CREATE: &str = "\
 A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a default TTL or \
 is a cache.
 
-With --evict, the namespace is a cache: it drops keys when its limits or the memory are reached. \
-The least recently used key goes first. With --evict-policy volatile-lru, only keys with a TTL \
-go, and writes fail once the others fill the cache.
+With --evict, the namespace is a cache, which drops the least recently used keys first.
 
 Programs for etcd use the namespace `etcd`, or the one that their token names. It must be created \
 with --etcd. It then has only plain values, and a history of 1 GiB that cannot be turned off.";
@@ -45,10 +43,7 @@ beyond a new limit, unless the namespace is a cache. A new default TTL applies t
 --history and --history-bytes turn the history on. Lower limits erase its oldest changes, and \
 --history off erases all. A change that evicts keys or erases history needs confirmation.
 
-With --evict, the namespace becomes a cache. It then drops the keys beyond its limits, at once.
-
-With --large-hashes, a hash of a Redis client becomes a collection beyond 128 fields. Its changes \
-are then fast at any size, but watches and the history lack its fields.
+Large hashes are fast to change at any size, but watches and the history lack their fields.
 
 With --dry-run, the plain output ends in EVICTS_KEYS, EVICTS_BYTES, ERASES_HISTORY_BYTES.";
 
@@ -219,11 +214,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
         Command::Describe { name, read } => {
             let client = invocation.connect().await?;
-            output.print(&in_full(
-                &client
-                    .describe_with_reach(name, read.consistency()?)
-                    .await?,
-            ))
+            let space = client.describe_with_reach(name, read.consistency()?);
+            output.print(&in_full(&space.await?))
         }
 
         Command::Set {
