@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, env, time::Duration};
 
-use redis::{Client, Connection, IntoConnectionInfo, RedisError, RedisResult, cmd};
+use redis::{
+    Client, Connection, IntoConnectionInfo, RedisError, RedisResult, Value, cmd, from_redis_value,
+};
 use regex::Regex;
 
 use crate::output::{Exit, Failure};
@@ -116,18 +118,43 @@ impl Server {
     }
 }
 
-/// Returns the fields of a section of `INFO`. There are none if the user lacks the right to ask.
-pub(crate) fn info(redis: &mut Connection, section: &str) -> BTreeMap<String, String> {
-    let text: String = cmd("INFO").arg(section).query(redis).unwrap_or_default();
-    let fields = text.lines().filter_map(|line| line.split_once(':'));
-    fields
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
-}
+/// What a server says about itself. It has no fields if the server refuses to tell.
+pub(crate) struct Info(pub(crate) BTreeMap<String, String>);
 
-/// Returns the number of keys that the server has evicted since its start, if it tells that.
-pub(crate) fn evicted(redis: &mut Connection) -> Option<u64> {
-    info(redis, "stats").get("evicted_keys")?.parse().ok()
+impl Info {
+    /// Asks for a section of `INFO`.
+    pub(crate) fn read(redis: &mut Connection, section: &str) -> Self {
+        let text: String = cmd("INFO").arg(section).query(redis).unwrap_or_default();
+        Self::parse(&text)
+    }
+
+    pub(crate) fn parse(text: &str) -> Self {
+        let fields = text.lines().filter_map(|line| line.split_once(':'));
+        Self(
+            fields
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect(),
+        )
+    }
+
+    /// Sends `HELLO`, which Redis has from version 6 on. Unlike `INFO`, it needs no right.
+    pub(crate) fn hello(redis: &mut Connection) -> Self {
+        let fields: BTreeMap<String, Value> = cmd("HELLO").query(redis).unwrap_or_default();
+        let text = |(name, value)| Some((name, from_redis_value(value).ok()?));
+        Self(fields.into_iter().filter_map(text).collect())
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    pub(crate) fn is(&self, name: &str, value: &str) -> bool {
+        self.get(name) == Some(value)
+    }
+
+    pub(crate) fn number(&self, name: &str) -> Option<u64> {
+        self.get(name)?.parse().ok()
+    }
 }
 
 #[cfg(test)]

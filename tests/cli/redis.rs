@@ -627,7 +627,32 @@ async fn an_import_does_not_make_a_cache_evict_its_keys() {
     assert_eq!([redis.run("DBSIZE"), imported], ["200", "200"], "{run:?}");
 }
 
-/// A relay deletes the list after the import has read some pages of it.
+/// Returns the URL of a relay for one connection. Before the page with this number, it sends the server other commands.
+fn interfere(address: &str, page: usize, commands: &'static str) -> String {
+    let relay = TcpListener::bind("127.0.0.1:0").expect("port");
+    let url = format!("{}/0", relay.local_addr().expect("address"));
+    let mut server = TcpStream::connect(address).expect("connection");
+    let mut program = Some(Client::connect(address));
+
+    thread::spawn(move || {
+        let (mut client, _) = relay.accept()?;
+        let (mut replies, mut back) = (server.try_clone()?, client.try_clone()?);
+        thread::spawn(move || io::copy(&mut replies, &mut back));
+
+        let (mut request, mut pages) = ([0; 4096], 0);
+        while let length @ 1.. = client.read(&mut request)? {
+            let text = String::from_utf8_lossy(&request[..length]);
+            pages += text.matches("RANGE").count() + text.matches("SSCAN").count();
+            if let Some(mut program) = program.take_if(|_| pages >= page) {
+                program.run(commands);
+            }
+            server.write_all(&request[..length])?;
+        }
+        io::Result::Ok(())
+    });
+    format!("redis://{url}")
+}
+
 #[tokio::test]
 async fn a_collection_that_vanishes_while_it_is_read_is_skipped() {
     let (cluster, raftctl, _) = single().await;
@@ -636,31 +661,115 @@ async fn a_collection_that_vanishes_while_it_is_read_is_skipped() {
     source.pipeline(&long_list("jobs", 2000));
     source.run("SET other 1");
 
-    let relay = TcpListener::bind("127.0.0.1:0").expect("port");
-    let url = format!("redis://{}", relay.local_addr().expect("address"));
-    let mut server = TcpStream::connect(old.address(0)).expect("connection");
-    thread::spawn(move || {
-        let (mut client, _) = relay.accept()?;
-        let (mut replies, mut back) = (server.try_clone()?, client.try_clone()?);
-        thread::spawn(move || io::copy(&mut replies, &mut back));
-
-        let (mut request, mut pages) = ([0; 4096], 0);
-        while let length @ 1.. = client.read(&mut request)? {
-            pages += String::from_utf8_lossy(&request[..length])
-                .matches("LRANGE")
-                .count();
-            if pages == 4 {
-                source.run("DEL jobs");
-            }
-            server.write_all(&request[..length])?;
-        }
-        io::Result::Ok(())
-    });
-
+    let url = interfere(old.address(0), 4, "DEL jobs");
     let run = raftctl.run(&["import", "default", &url]);
     assert!(
         run.code == 0 && run.stderr.contains("skipped \"jobs\""),
         "{run:?}"
     );
     assert_eq!(Client::connect(cluster.address(0)).run("KEYS *"), "[other]");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn a_collection_in_use_arrives_as_one_state() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, mut redis)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut source = Client::connect(&address);
+    source.run("ACL SETUSER reader on >secret ~* +@read +@connection");
+
+    // The reader may not send WATCH.
+    for (user, add, change) in [
+        ("", "RPUSH jobs #", "LPOP jobs 7; EXPIRE jobs 5400"),
+        ("reader:secret@", "RPUSH jobs #", "LPOP jobs 7"),
+        ("", "SADD jobs #", "SPOP jobs 1000"),
+        ("", "XADD jobs # f v", "XTRIM jobs MAXLEN 700"),
+    ] {
+        let add = |number: u32| command(&add.replace('#', &number.to_string()));
+        source.run("FLUSHALL");
+        source.pipeline(&Vec::from_iter((1..=2000).map(add)));
+
+        let url = interfere(&address, 3, change).replace("//", &format!("//{user}"));
+        let import = raftctl.run(&["import", "default", &url, "--on-conflict", "overwrite"]);
+        assert_eq!(import.code, 0, "{import:?}");
+
+        let back = format!("redis://{address}/1");
+        raftctl.run(&["-q", "export", "default", &back]).prints("");
+        assert!(
+            contents(&mut redis, 0) == contents(&mut redis, 1),
+            "{change}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_import_fails_after_a_rename_or_a_change_of_a_huge_collection() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut source = Client::connect(&address);
+    let import = |page, change, more: &[&str]| {
+        let url = interfere(&address, page, change);
+        raftctl.run(
+            &[
+                &["import", "default", &url, "--on-conflict", "overwrite"],
+                more,
+            ]
+            .concat(),
+        )
+    };
+
+    source.run("RPUSH jobs 1; SET a 1");
+    let rename = "RENAME a b; RENAME b a";
+    let run = import(1, rename, &[]);
+    assert!(
+        run.code == 1 && run.stderr.contains("renamed keys"),
+        "{run:?}"
+    );
+    for option in ["--dry-run", "--skip-unfit"] {
+        assert_eq!(import(1, rename, &[option]).code, 0, "{option}");
+    }
+
+    let push = command("RPUSH jobs").arg("v".repeat(60_000)).to_owned();
+    source.pipeline(&vec![push; 600]);
+    let before = Client::connect(cluster.address(0)).run("LLEN jobs");
+    let run = import(3, "LPOP jobs", &[]);
+    assert!(
+        run.code == 1 && run.stderr.contains("it has changed"),
+        "{run:?}"
+    );
+    assert_eq!(Client::connect(cluster.address(0)).run("LLEN jobs"), before);
+}
+
+/// A member stands in for Redis.
+#[tokio::test]
+async fn a_key_loses_its_lease_in_redis_only_on_request() {
+    let (cluster, raftctl, _) = single().await;
+    let granted = raftctl
+        .run(&["-o", "json", "lease", "grant", "15m"])
+        .objects();
+    let lease = granted[0]["id"].as_str().expect("an id");
+    raftctl.run(&["-q", "put", "default", "a", "1"]).prints("");
+    raftctl
+        .run(&["-q", "put", "default", "owner", "ada", "--lease", lease])
+        .prints("");
+
+    let mut redis = Client::connect(cluster.address(0));
+    redis.run("SELECT 1");
+    let url = format!("redis://{}/1", cluster.address(0));
+    for (option, code, keys) in [
+        ("-q", 1, "[]"),
+        ("--skip-unfit", 0, "[a]"),
+        ("--inexact", 0, "[a owner]"),
+    ] {
+        let run = raftctl.run(&["export", "default", &url, "--on-conflict", "skip", option]);
+        assert_eq!((run.code, &*redis.run("KEYS *")), (code, keys), "{run:?}");
+    }
+    assert!((800..=900).contains(&redis.run("TTL owner").parse().expect("TTL")));
 }

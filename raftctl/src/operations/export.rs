@@ -16,7 +16,7 @@ use common::{
 use super::state;
 use crate::{
     formats::jsonl::Writer,
-    output::{Failure, Output},
+    output::{Exit, Failure, Output, text::counted},
     system::file::Destination,
     waiting::large,
 };
@@ -42,7 +42,7 @@ pub(crate) struct Export<'a> {
 pub(crate) struct Exported {
     pub(crate) keys: u64,
     pub(crate) revision: Revision,
-    /// The number of keys that were omitted, because their TTL has passed.
+    /// The number of keys of a past state that were omitted, because their TTL has passed.
     pub(crate) expired: u64,
 }
 
@@ -157,7 +157,14 @@ impl State<'_> {
 
 impl Export<'_> {
     /// Writes all lines. If the leader changes, a file is restarted, and a stream continues from the history.
-    pub(crate) async fn write(&self, file: &mut Destination) -> Result<Exported, Failure> {
+    ///
+    /// # Errors
+    /// If a key of a past state has expired since, unless `skips_expired`. The last line is then missing.
+    pub(crate) async fn write(
+        &self,
+        file: &mut Destination,
+        skips_expired: bool,
+    ) -> Result<Exported, Failure> {
         let is_file = file.is_file();
         let reading = Reading {
             uses_history: !is_file,
@@ -179,6 +186,11 @@ impl Export<'_> {
                 read => break read.map_err(explain_lost_state)?,
             }
         };
+
+        if exported.expired > 0 && !skips_expired {
+            let keys = counted(exported.expired, "key");
+            return Err(refuse(&format!("{keys} whose TTL has passed")));
+        }
         lines.file.write_json(lines.writer.finish()?).await?;
         Ok(exported)
     }
@@ -255,9 +267,8 @@ impl Export<'_> {
 
         let (mut keys, mut expired) = (0, 0);
         loop {
-            receiver
-                .begin_page(&whole.typed.page.entries, read_at)
-                .await?;
+            let page = &whole.typed.page;
+            receiver.begin_page(&page.entries, read_at).await?;
             let entries = whole.typed.entries().zip(&whole.elements);
             for ((entry, value_type), elements) in entries {
                 if !target.includes(&entry.key) {
@@ -306,11 +317,8 @@ impl Export<'_> {
             }
 
             // Continue with the next page of a prefix, or else with the next target.
-            let next = whole
-                .typed
-                .page
-                .next
-                .filter(|_| matches!(target, WatchTarget::Prefix(_)));
+            let is_prefix = matches!(target, WatchTarget::Prefix(_));
+            let next = whole.typed.page.next.filter(|_| is_prefix);
             if next.is_none() {
                 let Some(following) = later.next() else { break };
                 target = following;
@@ -332,9 +340,16 @@ impl Export<'_> {
         Ok(Exported {
             keys,
             revision,
-            expired,
+            // The current state lacks nothing if a key expires while it is read.
+            expired: moment.map_or(0, |_| expired),
         })
     }
+}
+
+/// Returns the error for keys that a result cannot hold, such as `key NAME: REASON`.
+pub(crate) fn refuse(unfit: &str) -> Failure {
+    Failure::new(Exit::ERROR, "key_refused", format!("cannot use {unfit}"))
+        .with_hint("add --skip-unfit to go on without such keys")
 }
 
 /// Words the failure of an export that has lost its revision, and passes on any other.
@@ -381,14 +396,11 @@ async fn read_collection(
         let request = async |view, moment| {
             let mut read = read.clone();
             read.view = view;
-            match reads_groups {
-                true => {
-                    client
-                        .groups((read, Rows::All), moment, Default::default())
-                        .await
-                }
-                false => Ok(*state::read(client, read, moment, Default::default()).await?),
+            if reads_groups {
+                let read = (read, Rows::All);
+                return client.groups(read, moment, Default::default()).await;
             }
+            Ok(*state::read(client, read, moment, Default::default()).await?)
         };
         let page = state.read(request).await?;
 

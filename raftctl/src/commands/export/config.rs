@@ -48,9 +48,9 @@ pub(super) struct ConfigArgs {
     /// Write JSON or YAML with tables, lists, numbers, booleans and nulls; the name of FILE tells which
     #[arg(long, group = "configuration")]
     nested: bool,
-    /// Write a list with a gap as a map, and a value such as YAML's `no` as a string in JSON
-    #[arg(long, requires = "nested")]
-    inexact: bool,
+    /// With --nested, write a list with a gap as a map, and YAML's `no` as a string in JSON; for Redis, turn a lease into a TTL
+    #[arg(long)]
+    pub(super) inexact: bool,
     /// Keep FILE current until Ctrl-C
     #[arg(long, requires = "configuration", conflicts_with_all = ["revision", "at"])]
     watch: bool,
@@ -98,6 +98,10 @@ impl ConfigArgs {
                 "--nested needs JSON or YAML",
                 "use --format yaml or --format json, or name a file that ends in .yaml, .yml or .json",
             ));
+        }
+        if self.inexact && !self.nested {
+            let message = "--inexact needs --nested or a redis:// URL";
+            return Err(Failure::usage(message, "omit it"));
         }
         if format == Format::Jsonl && (self.needs_file() || self.select.needs_format()) {
             return Err(Failure::usage(

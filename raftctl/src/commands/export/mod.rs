@@ -36,8 +36,8 @@ Exports all keys in order, as they were at one revision. FILE appears when it is
 leader changes, an export to a file restarts, and one to stdout or Redis continues from the history or \
 fails. Plain output with FILE: KEYS, REVISION. Without FILE, --verbose prints the revision.
 
---revision and --at export a past state from the history. Keys whose TTL has passed since then are \
-omitted from JSON lines and Redis.
+--revision and --at export a past state from the history. Redis gets no key whose TTL has passed since then. \
+JSON lines cannot hold such a key, so they need --skip-unfit.
 
 The default format is jsonl. Its first line describes the export, and the last one is {\"end\":true,\"keys\":\"N\"}. Each line \
 between them is a key: {\"key\":..,\"value\":..,\"ttl_ms\":..}. Bytes that are not UTF-8 are \
@@ -210,7 +210,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output,
         progress: &|keys| bar.set_position(keys),
     };
-    let exported = export.write(&mut file).await?;
+    let exported = export
+        .write(&mut file, args.config.select.skip_unfit)
+        .await?;
     bar.finish_and_clear();
     if exported.expired > 0 {
         let keys = counted(exported.expired, "key");

@@ -12,6 +12,7 @@ use crate::{
         write::{Pair, Problem, Written, env::Naming},
     },
     mistakes::folder::{ends_with_separator, is_separator},
+    operations::export::refuse,
     output::{
         self, Exit, Failure,
         shell::word,
@@ -72,12 +73,6 @@ impl SelectArgs {
                 .with_hint("check the namespace and the prefix, or add --allow-empty"),
         )
     }
-}
-
-/// Returns the error for keys that a result cannot hold. Each is described as `key NAME: REASON`.
-pub(super) fn refuse(unfit: &str) -> Failure {
-    Failure::new(Exit::ERROR, "key_refused", format!("cannot use {unfit}"))
-        .with_hint("add --skip-unfit to go on without such keys")
 }
 
 /// Joins the first descriptions of keys, and counts the others.

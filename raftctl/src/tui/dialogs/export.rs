@@ -95,7 +95,7 @@ async fn write(selection: &Selection, path: &Path) -> Result<String, Failure> {
         progress: &|keys| selection.done.set(keys),
     };
     let mut file = Destination::open(Some(path))?;
-    let written = export.write(&mut file).await?;
+    let written = export.write(&mut file, false).await?;
     file.finish_new().await?;
     Ok(format!(
         "exported {} to {}",

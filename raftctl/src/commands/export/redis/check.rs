@@ -7,7 +7,7 @@ use indicatif::ProgressBar;
 
 use super::{
     OnConflict,
-    target::{Target, check_fit, exists, no_room},
+    target::{Target, exists, no_room},
 };
 use crate::{operations::export::Export, output::Failure, waiting::large};
 
@@ -23,12 +23,8 @@ impl Check<'_> {
         let target = self.target;
         let may_conflict = target.on_conflict == OnConflict::Fail && target.has_keys;
 
-        self.each_page(async |mut entries, _| {
-            if !skips_unfit {
-                entries.iter().try_for_each(check_fit)?;
-            }
-
-            entries.retain(|entry| may_conflict && check_fit(entry).is_ok());
+        self.each_page(skips_unfit, async |mut entries, _| {
+            entries.retain(|_| may_conflict);
             let found = target.has(entries.iter().map(|entry| &entry.key)).await?;
             match entries.iter().zip(found).find(|(_, is_found)| *is_found) {
                 Some((entry, _)) => Err(exists(&entry.key)),
@@ -45,8 +41,8 @@ impl Check<'_> {
             return Ok(());
         }
 
-        self.each_page(async |mut entries, read_at| {
-            entries.retain(|entry| entry.create_revision <= exported && check_fit(entry).is_ok());
+        self.each_page(true, async |mut entries, read_at| {
+            entries.retain(|entry| entry.create_revision <= exported);
             let found = target.has(entries.iter().map(|entry| &entry.key)).await?;
 
             let mut missing = entries.iter().zip(found).filter(|(_, is_found)| !is_found);
@@ -59,12 +55,14 @@ impl Check<'_> {
         .await
     }
 
-    /// Lists the keys without values, and passes on each page. No TTL in it counts from before the time that comes with it.
+    /// Lists the keys that Redis can hold, without values, and passes on each page. No TTL in it counts from before the time
+    /// that comes with it.
     async fn each_page(
         &self,
+        skips_unfit: bool,
         visit: impl AsyncFn(Vec<Entry>, Instant) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (export, mut moment) = (self.export, self.export.moment);
+        let (export, client, mut moment) = (self.export, self.export.client, self.export.moment);
         let mut list = List {
             namespace: export.namespace.to_owned(),
             prefix: export.targets[0].prefix().clone(),
@@ -77,19 +75,24 @@ impl Check<'_> {
         loop {
             let read_at = Instant::now();
             let read = async || {
-                let client = export.client;
                 client
                     .list_typed(list.clone(), moment, Default::default())
                     .await
             };
-            let mut page = large::outlast(export.output, read).await?.page;
+            let page = large::outlast(export.output, read).await?.page;
             moment = moment.and(Some(Moment::Revision(page.revision)));
 
             // The export omits a key whose TTL has passed.
-            page.entries
-                .retain(|entry| entry.ttl != Some(Duration::ZERO));
-            self.bar.inc(page.entries.len() as u64);
-            visit(page.entries, read_at).await?;
+            let mut entries = page.entries;
+            entries.retain(|entry| entry.ttl != Some(Duration::ZERO));
+            self.bar.inc(entries.len() as u64);
+
+            let check_fit = |entry: &Entry| self.target.check_fit(entry);
+            match skips_unfit {
+                true => entries.retain(|entry| check_fit(entry).is_ok()),
+                false => entries.iter().try_for_each(check_fit)?,
+            }
+            visit(entries, read_at).await?;
 
             list.page = page.next;
             if list.page.is_none() {

@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use super::{
     OnConflict,
     draft::{Commands, Draft},
-    target::{Content, Key, Stored, Target, check_fit, exists},
+    target::{Content, Key, Target, exists},
 };
 use crate::{
     formats::read::excerpt,
@@ -93,12 +93,8 @@ impl<'a> Keys<'a> {
     }
 
     fn begin_draft(&mut self, entry: &Entry, collection: Collection, last_id: Option<StreamId>) {
-        self.draft = Some(Draft::new(
-            &entry.key,
-            collection,
-            last_id,
-            self.end_of(entry),
-        ));
+        let end = self.end_of(entry);
+        self.draft = Some(Draft::new(&entry.key, collection, last_id, end));
     }
 
     /// Sends the batch: first the elements, and then the keys that are complete.
@@ -124,19 +120,19 @@ impl<'a> Keys<'a> {
     }
 
     /// Counts the keys of a transaction. Fails if one exists and must not.
-    fn count(&mut self, keys: &[Key], outcomes: Vec<Stored>) -> Result<(), Failure> {
+    fn count(&mut self, keys: &[Key], outcomes: Vec<bool>) -> Result<(), Failure> {
         let mut first_existing = None;
-        for (key, outcome) in keys.iter().zip(outcomes) {
+        for (key, is_stored) in keys.iter().zip(outcomes) {
             if let Some(draft) = key.draft() {
                 self.sent_drafts.remove(draft);
             }
 
-            match outcome {
-                Stored::Whole => self.stored += 1,
-                Stored::Exists if self.target.on_conflict == OnConflict::Fail => {
-                    first_existing.get_or_insert(&key.name);
-                }
-                Stored::Exists => self.skipped += 1,
+            if is_stored {
+                self.stored += 1;
+            } else if self.target.on_conflict == OnConflict::Fail {
+                first_existing.get_or_insert(&key.name);
+            } else {
+                self.skipped += 1;
             }
         }
         first_existing.map_or(Ok(()), |key| Err(exists(key)))
@@ -168,7 +164,7 @@ impl Receiver for Keys<'_> {
     }
 
     fn wants(&mut self, entry: &Entry) -> bool {
-        if self.skips_unfit && check_fit(entry).is_err() {
+        if self.skips_unfit && self.target.check_fit(entry).is_err() {
             self.remark(&entry.key, "is skipped: Redis cannot hold it");
             self.skipped += 1;
             return false;
@@ -177,19 +173,16 @@ impl Receiver for Keys<'_> {
             self.skipped += 1;
             return false;
         }
-        if entry.lease.is_some() {
-            self.remark(&entry.key, "loses its lease, so nothing renews it in Redis");
-        }
         true
     }
 
     fn entry(&mut self, entry: &Entry, value_type: Option<ValueType>) -> Result<(), Failure> {
         // The key may be newer than the check before the export.
-        check_fit(entry)?;
+        self.target.check_fit(entry)?;
 
         // This is what TYPE tells a Redis client. Redis has no empty hashes.
         let fields = (value_type != Some(ValueType::Text)).then(|| Fields::parse(&entry.value));
-        let Some(Fields(fields)) = fields.flatten().filter(|it| !it.0.is_empty()) else {
+        let Some(Fields(fields)) = fields.flatten().filter(|fields| !fields.0.is_empty()) else {
             self.batch.bytes += entry.size;
             self.batch.keys.push(Key {
                 name: entry.key.clone(),
@@ -204,11 +197,9 @@ impl Receiver for Keys<'_> {
                 "is a JSON object of strings, and becomes a hash; GET cannot read that in Redis",
             );
         }
-        self.begin_draft(
-            entry,
-            Collection::new(CollectionKind::Hash, fields.len() as u64),
-            None,
-        );
+
+        let hash = Collection::new(CollectionKind::Hash, fields.len() as u64);
+        self.begin_draft(entry, hash, None);
         let mut fields = fields.into_iter();
         fields
             .try_for_each(|(name, value)| self.element(&Element::Field(name.into(), value.into())))
@@ -219,6 +210,7 @@ impl Receiver for Keys<'_> {
     }
 
     fn collection(&mut self, entry: &Entry, last_id: Option<StreamId>) -> Result<(), Failure> {
+        self.target.check_fit(entry)?;
         if let Some(collection) = entry.collection() {
             self.begin_draft(entry, collection, last_id);
         }

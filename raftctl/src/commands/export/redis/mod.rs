@@ -30,7 +30,7 @@ pub(super) async fn run(
     let output = &invocation.output;
     let on_conflict = args.on_conflict.unwrap_or(OnConflict::Fail);
     let client = args.connect(invocation).await?;
-    let target = Target::open(server, on_conflict).await?;
+    let target = Target::open(server, on_conflict, args.config.inexact).await?;
 
     let bar = output.progress(None, "{spinner} {msg} {human_pos} keys  {elapsed}");
     let export = Export {

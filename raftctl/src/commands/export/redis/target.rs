@@ -1,24 +1,20 @@
 //! The Redis that an export writes to.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
     time::Instant,
 };
 
 use bytes::Bytes;
 use common::types::Entry;
-use redis::{
-    Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value_ref, pipe,
-};
+use redis::{Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, pipe};
 
 use super::OnConflict;
 use crate::{
-    commands::export::select::refuse,
     formats::read::excerpt,
-    operations::transfer::place::conflict,
+    operations::{export::refuse, transfer::place::conflict},
     output::{Exit, Failure},
-    redis_server::{Server, evicted},
+    redis_server::{Info, Server},
 };
 
 /// Redis deletes a key at once if its TTL passes within `PEXPIRE`. The rename of a draft would then fail.
@@ -57,19 +53,13 @@ impl Key {
     }
 }
 
-/// What became of a key.
-#[derive(Clone, Copy)]
-pub(super) enum Stored {
-    Whole,
-    /// Another key is in its way.
-    Exists,
-}
-
 pub(super) struct Target {
     server: Arc<Server>,
     /// Only one thread uses it at a time. It is dropped after a request without a reply, which may still arrive.
     redis: Arc<Mutex<Option<Connection>>>,
     pub(super) on_conflict: OnConflict,
+    /// Whether a key may lose its lease.
+    is_inexact: bool,
     pub(super) has_keys: bool,
     /// Whether a consumer group knows how many items it has read, as from Redis 7 on.
     pub(super) counts_reads: bool,
@@ -88,23 +78,21 @@ pub(super) fn no_room(key: &[u8]) -> Failure {
     Failure::new(Exit::LIMIT, "incomplete", message).with_hint("raise its maxmemory")
 }
 
-/// Fails for a key that Redis cannot hold.
-pub(super) fn check_fit(entry: &Entry) -> Result<(), Failure> {
-    if entry.bloom.is_none() {
-        return Ok(());
-    }
-    let key = excerpt(&entry.key);
-    Err(refuse(&format!(
-        "key {key}: Redis cannot take a Bloom filter of raftnode"
-    )))
+/// Returns the number of keys that the server has evicted since its start, if it tells that.
+fn evicted(redis: &mut Connection) -> Option<u64> {
+    Info::read(redis, "stats").number("evicted_keys")
 }
 
 impl Target {
     /// Connects to a server.
     ///
     /// # Errors
-    /// If it cannot be reached, or is a node of a cluster.
-    pub(super) async fn open(server: Server, on_conflict: OnConflict) -> Result<Self, Failure> {
+    /// If it cannot be reached, or is a replica or a node of a cluster.
+    pub(super) async fn open(
+        server: Server,
+        on_conflict: OnConflict,
+        is_inexact: bool,
+    ) -> Result<Self, Failure> {
         let open = move || {
             let failure = |error| server.failure(&format!("use {}", server.name), &error);
             let mut redis = server.connect().map_err(failure)?;
@@ -114,16 +102,14 @@ impl Target {
             cmd("MULTI").exec(&mut redis).map_err(failure)?;
             cmd("EXEC").exec(&mut redis).map_err(failure)?;
 
-            // Unlike `INFO`, `HELLO` needs no right.
-            let hello: BTreeMap<String, Value> = cmd("HELLO").query(&mut redis).unwrap_or_default();
-            let field = |name: &str| from_redis_value_ref::<String>(hello.get(name)?).ok();
-            if field("mode").is_some_and(|mode| mode == "cluster") {
+            let hello = Info::hello(&mut redis);
+            if hello.is("mode", "cluster") {
                 return Err(Failure::usage(
                     format!("{} is one node of a Redis Cluster", server.name),
                     "export to a single Redis, and move its keys with `redis-cli --cluster import`",
                 ));
             }
-            if field("role").is_some_and(|role| role == "replica") {
+            if hello.is("role", "replica") {
                 return Err(Failure::usage(
                     format!(
                         "{} is a replica, which loses its own keys at its next sync",
@@ -133,18 +119,30 @@ impl Target {
                 ));
             }
 
-            let version =
-                field("version").and_then(|version| version.split('.').next()?.parse().ok());
+            let major = |version: &str| version.split('.').next()?.parse::<u32>().ok();
             Ok(Self {
                 evicted: evicted(&mut redis),
                 redis: Arc::new(Mutex::new(Some(redis))),
                 has_keys: keys > 0,
-                counts_reads: version.is_some_and(|major: u32| major >= 7),
+                counts_reads: hello.get("version").and_then(major) >= Some(7),
                 server: Arc::new(server),
                 on_conflict,
+                is_inexact,
             })
         };
         common::task::blocking(open).await?
+    }
+
+    /// Fails for a key that Redis cannot hold.
+    pub(super) fn check_fit(&self, entry: &Entry) -> Result<(), Failure> {
+        let reason = if entry.bloom.is_some() {
+            "Redis cannot take a Bloom filter of raftnode"
+        } else if entry.lease.is_some() && !self.is_inexact {
+            "Redis has no leases; --inexact gives the key a TTL that nothing renews"
+        } else {
+            return Ok(());
+        };
+        Err(refuse(&format!("key {}: {reason}", excerpt(&entry.key))))
     }
 
     async fn call<T: Send + 'static>(
@@ -198,10 +196,8 @@ impl Target {
         }
 
         let replies = self.run(questions).await?;
-        Ok(replies
-            .iter()
-            .map(|reply| *reply != Value::Int(0))
-            .collect())
+        let is_found = |reply: &Value| *reply != Value::Int(0);
+        Ok(replies.iter().map(is_found).collect())
     }
 
     pub(super) async fn remove(&self, keys: &[Bytes]) -> Result<(), Failure> {
@@ -213,19 +209,17 @@ impl Target {
     }
 
     /// Stores keys in one transaction. A key that has a [draft](Key::draft) must be the only one.
-    pub(super) async fn store(&self, keys: &[Key]) -> Result<Vec<Stored>, Failure> {
-        let [
-            Key {
-                name,
-                content:
-                    Content::Draft {
-                        draft,
-                        counter,
-                        count,
-                    },
-                ..
-            },
-        ] = keys
+    ///
+    /// Returns for each key whether it was stored. It is not if another key is in its way.
+    pub(super) async fn store(&self, keys: &[Key]) -> Result<Vec<bool>, Failure> {
+        let [Key { name, content, .. }] = keys else {
+            return self.commit(keys).await;
+        };
+        let Content::Draft {
+            draft,
+            counter,
+            count,
+        } = content
         else {
             return self.commit(keys).await;
         };
@@ -238,22 +232,18 @@ impl Target {
         }
 
         // The rename of a draft that is gone fails. Any other refusal leaves the draft.
-        match self.commit(keys).await {
-            // Without a reply, the draft may be gone because the rename has worked.
-            Err(failure) if !self.has_replied() => Err(failure),
-            Err(_)
-                if self
-                    .has([draft].into_iter())
-                    .await
-                    .is_ok_and(|found| found == [false]) =>
-            {
-                Err(no_room(name))
+        // Without a reply, the draft may be gone because the rename has worked.
+        let stored = self.commit(keys).await;
+        if stored.is_err() && self.has_replied() {
+            let found = self.has([draft].into_iter()).await;
+            if found.is_ok_and(|found| found == [false]) {
+                return Err(no_room(name));
             }
-            stored => stored,
         }
+        stored
     }
 
-    async fn commit(&self, keys: &[Key]) -> Result<Vec<Stored>, Failure> {
+    async fn commit(&self, keys: &[Key]) -> Result<Vec<bool>, Failure> {
         let (overwrites, now) = (self.on_conflict == OnConflict::Overwrite, Instant::now());
         let (mut commands, mut deciding) = (pipe(), Vec::new());
         commands.atomic();
@@ -298,11 +288,9 @@ impl Target {
         }
 
         let replies = self.run(commands).await?;
-        let outcome = |at: usize| match replies.get(at) {
-            None | Some(Value::Nil | Value::Int(0)) => Stored::Exists,
-            Some(_) => Stored::Whole,
-        };
-        Ok(deciding.into_iter().map(outcome).collect())
+        let is_stored =
+            |at: usize| !matches!(replies.get(at), None | Some(Value::Nil | Value::Int(0)));
+        Ok(deciding.into_iter().map(is_stored).collect())
     }
 
     /// Returns the number of keys that the server has evicted since the export began, if it tells that.

@@ -1,15 +1,11 @@
 //! Reads a collection from Redis, a page at a time.
 
-use std::collections::HashMap;
-
 use bytes::Bytes;
 use common::{
     json::Fields,
-    types::{CollectionKind, Element, StreamId},
+    types::{CollectionKind, DEFAULT_MAX_VALUE_BYTES, Element, StreamId},
 };
-use redis::{
-    Connection, ErrorKind, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
-};
+use redis::{Cmd, Connection, ErrorKind, RedisError, RedisResult, Value, from_redis_value, pipe};
 
 /// The number of elements that a request asks for.
 pub(super) const PAGE: u64 = 500;
@@ -17,136 +13,143 @@ pub(super) const PAGE: u64 = 500;
 /// The length up to which a collection is read together with other keys.
 const SHORT: u64 = 64;
 
-/// The default limit of a value. A larger hash becomes a collection.
-pub(super) const MAX_JSON_BYTES: usize = 1 << 20;
+/// A count that asks for all elements at once.
+const WHOLE: u64 = i32::MAX as u64;
 
-/// The remaining pages of a collection.
-pub(super) struct Pages<'a> {
-    pub(super) key: &'a [u8],
+/// A request for some elements of a collection.
+#[derive(Clone, Copy)]
+pub(super) struct Page {
     pub(super) kind: CollectionKind,
-    /// The index, cursor or id of the next page.
-    next: Option<u128>,
-    /// The number of elements that the next request asks for.
+    /// The index, cursor or id at which it starts.
+    at: u128,
+    /// The number of elements that it asks for.
     count: u64,
-    /// The size that a page should have at most.
-    max_bytes: Option<u64>,
 }
 
-impl<'a> Pages<'a> {
-    pub(super) fn new(key: &'a [u8], kind: CollectionKind, max_bytes: Option<u64>) -> Self {
-        Self {
-            key,
-            kind,
-            next: Some(0),
-            // Only a first element tells how many fit.
-            count: if max_bytes.is_some() { 1 } else { PAGE },
-            max_bytes,
-        }
+impl Page {
+    /// Returns the page that is read together with other keys. Most collections fit into it.
+    ///
+    /// A stream has none, because its groups are read first.
+    pub(super) fn short(kind: CollectionKind) -> Option<Self> {
+        let count = match kind {
+            CollectionKind::Stream => return None,
+            CollectionKind::Hash => PAGE,
+            _ => SHORT,
+        };
+        Some(Self { kind, at: 0, count })
     }
 
-    /// Returns the next page, or `None` at the end. A scan may return an element twice.
-    pub(super) fn read(&mut self, redis: &mut Connection) -> RedisResult<Option<Vec<Element>>> {
-        let Some(at) = self.next else {
-            return Ok(None);
-        };
-        let elements = match self.kind {
-            CollectionKind::List => self.list(redis, at as u64)?,
-            CollectionKind::Stream => self.stream(redis, at.into())?,
-            CollectionKind::Set => plain(self.scan(redis, "SSCAN", at as u64)?),
-            CollectionKind::Hash => fields(self.scan(redis, "HSCAN", at as u64)?),
-            _ => scored(self.scan(redis, "ZSCAN", at as u64)?)?,
-        };
+    /// Returns the first page. If replies have a limit, only a first element tells how many fit.
+    pub(super) fn first(kind: CollectionKind, max_bytes: Option<u64>) -> Self {
+        let count = if max_bytes.is_some() { 1 } else { PAGE };
+        Self { kind, at: 0, count }
+    }
 
-        if let Some((max_bytes, largest)) =
-            self.max_bytes.zip(elements.iter().map(Element::size).max())
-        {
+    /// Returns the page that asks for all elements, unless this one does so already.
+    pub(super) fn widen(self) -> Option<Self> {
+        (self.count < WHOLE).then_some(Self {
+            count: WHOLE,
+            ..self
+        })
+    }
+
+    /// Lowers or raises the count, so that elements like these stay within `max_bytes`.
+    pub(super) fn fit(mut self, elements: &[Element], max_bytes: Option<u64>) -> Self {
+        let largest = elements.iter().map(Element::size).max();
+        if let Some((max_bytes, largest)) = max_bytes.zip(largest) {
             self.count = (max_bytes / largest).clamp(1, PAGE);
         }
-        Ok(Some(elements))
+        self
     }
 
-    fn list(&mut self, redis: &mut Connection, at: u64) -> RedisResult<Vec<Element>> {
-        let mut range = cmd("LRANGE");
-        range.arg(self.key).arg(at).arg(at + self.count - 1);
-        let values: Vec<Vec<u8>> = range.query(redis)?;
-        self.next = (values.len() as u64 == self.count).then(|| (at + self.count).into());
-        Ok(plain(values))
+    pub(super) fn request(self, key: &[u8]) -> Cmd {
+        let (at, count) = (self.at as u64, self.count);
+        let mut request = Cmd::new();
+        match self.kind {
+            CollectionKind::List => request.arg(("LRANGE", key, at, at + count - 1)),
+            CollectionKind::Stream => {
+                let id = StreamId::from(self.at).to_string();
+                request.arg(("XRANGE", key, id, "+", "COUNT", count))
+            }
+            CollectionKind::Set => request.arg(("SSCAN", key, at, "COUNT", count)),
+            CollectionKind::Hash => request.arg(("HSCAN", key, at, "COUNT", count)),
+            _ => request.arg(("ZSCAN", key, at, "COUNT", count)),
+        };
+        request
     }
 
-    fn scan(&mut self, redis: &mut Connection, name: &str, at: u64) -> RedisResult<Vec<Vec<u8>>> {
-        let mut scan = cmd(name);
-        scan.arg(self.key).arg(at).arg("COUNT").arg(self.count);
-        let (next, words): (u64, Vec<Vec<u8>>) = scan.query(redis)?;
-        self.next = (next != 0).then(|| next.into());
-        Ok(words)
-    }
-
-    fn stream(&mut self, redis: &mut Connection, at: StreamId) -> RedisResult<Vec<Element>> {
-        let mut range = cmd("XRANGE");
-        range.arg(self.key).arg(at.to_string()).arg("+");
-        let replies: Vec<Value> = range.arg("COUNT").arg(self.count).query(redis)?;
-        let (mut items, mut next) = (Vec::new(), None);
-        for reply in replies {
-            let (id, words): (String, Vec<Vec<u8>>) = from_redis_value(reply)?;
-            let id = StreamId::parse(&id).ok_or_else(|| unexpected("an item has no valid id"))?;
-            next = id.next();
-            items.push(Element::Item(id, pairs(words).collect()));
-        }
-        self.next = next
-            .filter(|_| items.len() as u64 == self.count)
-            .map(u128::from);
-        Ok(items)
+    /// Returns the elements of the reply, and the next page. A scan may return an element twice.
+    pub(super) fn parse(self, reply: Value) -> RedisResult<(Vec<Element>, Option<Self>)> {
+        let (elements, next) = match self.kind {
+            CollectionKind::List => {
+                let elements = plain(from_redis_value(reply)?);
+                let is_full = elements.len() as u64 == self.count;
+                (elements, is_full.then(|| self.at + u128::from(self.count)))
+            }
+            CollectionKind::Stream => {
+                let (items, next) = items(from_redis_value(reply)?)?;
+                let is_full = items.len() as u64 == self.count;
+                (items, next.filter(|_| is_full).map(u128::from))
+            }
+            kind => {
+                let (cursor, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply)?;
+                let elements = match kind {
+                    CollectionKind::Set => plain(words),
+                    CollectionKind::Hash => fields(words),
+                    _ => scored(words)?,
+                };
+                (elements, (cursor != 0).then(|| cursor.into()))
+            }
+        };
+        Ok((elements, next.map(|at| Self { at, ..self })))
     }
 }
 
-/// Returns the last id of a stream, and whether it has consumer groups. A user may lack the right to ask.
-pub(super) fn stream_info(redis: &mut Connection, key: &[u8]) -> Option<(Option<StreamId>, bool)> {
-    let info = cmd("XINFO").arg("STREAM").arg(key).query(redis);
-    let mut info: HashMap<String, Value> = info.ok()?;
-    let mut text = |name: &str| from_redis_value::<String>(info.remove(name)?).ok();
-    let last_id = text("last-generated-id").and_then(|id| StreamId::parse(&id));
-    Some((last_id, text("groups").is_some_and(|groups| groups != "0")))
+/// Starts to watch a key instead of an earlier one. Returns false if the user lacks the right.
+pub(super) fn watch(redis: &mut Connection, key: &[u8]) -> bool {
+    pipe()
+        .cmd("UNWATCH")
+        .cmd("WATCH")
+        .arg(key)
+        .exec(redis)
+        .is_ok()
+}
+
+/// Returns whether Redis confirms that the watched key has not changed. It runs a transaction only then.
+pub(super) fn is_unchanged(redis: &mut Connection, key: &[u8]) -> bool {
+    let replies = pipe().atomic().cmd("TYPE").arg(key).query(redis);
+    matches!(replies, Ok(Value::Array(_)))
 }
 
 /// Returns a hash as the JSON object that the Redis protocol of raftnode stores, if a value can hold it.
+///
+/// A hash that exceeds the default limit of a value, or is not UTF-8, becomes a collection instead.
 pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
-    let mut object = Fields::default();
+    let (mut object, mut bytes) = (Fields::default(), 0);
     for field in fields {
         if let Element::Field(name, value) = field {
-            // A hash with bytes that are not UTF-8 becomes a collection.
-            str::from_utf8(name).and(str::from_utf8(value)).ok()?;
+            bytes += name.len() + value.len();
+            let is_text = str::from_utf8(name).and(str::from_utf8(value)).is_ok();
+            if !is_text || bytes > DEFAULT_MAX_VALUE_BYTES {
+                return None;
+            }
             object.0.insert(name.to_vec(), value.to_vec());
         }
     }
-    Some(object.to_json()).filter(|json| json.len() <= MAX_JSON_BYTES && !object.0.is_empty())
+    Some(object.to_json())
+        .filter(|json| json.len() <= DEFAULT_MAX_VALUE_BYTES && !fields.is_empty())
 }
 
-/// Adds the command that reads a list, set, sorted set or hash if it is short. Most are, and need no further request.
-pub(super) fn read_short(reads: &mut Pipeline, key: &[u8], kind: CollectionKind) {
-    match kind {
-        CollectionKind::List => reads.cmd("LRANGE").arg((key, 0, SHORT)),
-        CollectionKind::Set => reads.cmd("SSCAN").arg((key, 0, "COUNT", SHORT)),
-        CollectionKind::SortedSet => reads.cmd("ZSCAN").arg((key, 0, "COUNT", SHORT)),
-        // Most hashes fit into one page.
-        CollectionKind::Hash => reads.cmd("HSCAN").arg((key, 0, "COUNT", PAGE)),
-        _ => reads.cmd("EXISTS").arg(key),
-    };
-}
-
-/// Returns the elements of a collection, if the reply to [`read_short`] has all of them.
-pub(super) fn whole_short(reply: Value, kind: CollectionKind) -> Option<Vec<Element>> {
-    if kind == CollectionKind::List {
-        let values: Vec<Vec<u8>> = from_redis_value(reply).ok()?;
-        return (values.len() as u64 <= SHORT).then(|| plain(values));
+/// Returns the items of a stream, and the id that follows them.
+fn items(replies: Vec<Value>) -> RedisResult<(Vec<Element>, Option<StreamId>)> {
+    let (mut items, mut next) = (Vec::new(), None);
+    for reply in replies {
+        let (id, words): (String, Vec<Vec<u8>>) = from_redis_value(reply)?;
+        let id = StreamId::parse(&id).ok_or_else(|| unexpected("an item has no valid id"))?;
+        next = id.next();
+        items.push(Element::Item(id, pairs(words).collect()));
     }
-
-    let (next, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply).ok()?;
-    match kind {
-        CollectionKind::Set if next == 0 => Some(plain(words)),
-        CollectionKind::SortedSet if next == 0 => scored(words).ok(),
-        CollectionKind::Hash if next == 0 => Some(fields(words)),
-        _ => None,
-    }
+    Ok((items, next))
 }
 
 fn scored(words: Vec<Vec<u8>>) -> RedisResult<Vec<Element>> {
@@ -161,7 +164,9 @@ fn scored(words: Vec<Vec<u8>>) -> RedisResult<Vec<Element>> {
 }
 
 fn fields(words: Vec<Vec<u8>>) -> Vec<Element> {
-    pairs(words).map(|it| Element::Field(it.0, it.1)).collect()
+    pairs(words)
+        .map(|(name, value)| Element::Field(name, value))
+        .collect()
 }
 
 fn plain(values: Vec<Vec<u8>>) -> Vec<Element> {

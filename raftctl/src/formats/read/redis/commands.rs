@@ -7,7 +7,7 @@ use redis::Connection;
 use crate::{
     formats::read::Sink,
     output::text::{counted, quote},
-    redis_server::info,
+    redis_server::Info,
 };
 
 /// The commands of raftnode, as `INFO commandstats` names them. A test compares them with the daemon's.
@@ -42,7 +42,7 @@ fn missing<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<(&'a
 
 /// Tells whether the programs of a server use commands that raftnode lacks.
 pub(super) fn report(redis: &mut Connection, sink: &mut Sink) {
-    let fields = info(redis, "commandstats");
+    let Info(fields) = Info::read(redis, "commandstats");
     if fields.is_empty() {
         let text = "the server does not tell which commands it has run (INFO commandstats), so they are not checked";
         return sink.warn(text.to_owned());

@@ -7,11 +7,7 @@ use std::ops::Range;
 
 use redis::{Connection, RedisResult, Value, pipe};
 
-use crate::{
-    formats::read::Sink,
-    output::{Failure, text::counted},
-    redis_server::{evicted, info},
-};
+use crate::redis_server::Info;
 
 /// A request to a cache ends before its replies exceed this size.
 const PORTION_BYTES: u64 = 64 << 10;
@@ -19,64 +15,31 @@ const PORTION_BYTES: u64 = 64 << 10;
 /// The assumed size of the first page of a collection. No command that every user may run tells it.
 const COLLECTION_BYTES: u64 = 8 << 10;
 
-pub(super) struct Eviction {
-    /// Whether the server has a limit and a policy that evicts, or does not tell.
-    is_possible: bool,
-    /// The number of evictions before the import, if the server tells it.
-    before: Option<u64>,
+/// Returns the size that a reply should not exceed. There is none if the server says that it never evicts.
+pub(super) fn max_reply_bytes(info: &Info) -> Option<u64> {
+    let is_cache = !info.is("maxmemory", "0") && !info.is("maxmemory_policy", "noeviction");
+    is_cache.then_some(PORTION_BYTES)
 }
 
-impl Eviction {
-    pub(super) fn of(redis: &mut Connection) -> Self {
-        let memory = info(redis, "memory");
-        let has = |name: &str, wanted: &str| memory.get(name).is_some_and(|value| value == wanted);
-        Self {
-            is_possible: !has("maxmemory", "0") && !has("maxmemory_policy", "noeviction"),
-            before: evicted(redis),
-        }
-    }
-
-    /// Returns the size that a reply should not exceed, if there is one.
-    pub(super) fn max_reply_bytes(&self) -> Option<u64> {
-        self.is_possible.then_some(PORTION_BYTES)
-    }
-
-    /// Splits keys of these types into the groups that one request may read.
-    pub(super) fn portions(
-        &self,
-        redis: &mut Connection,
-        keys: &[Vec<u8>],
-        types: &[String],
-    ) -> RedisResult<Vec<Range<usize>>> {
-        let sizes = match self.is_possible {
-            true => sizes(redis, keys, types)?,
-            false => vec![0; keys.len()],
-        };
-
-        let (mut portions, mut start, mut bytes) = (Vec::new(), 0, 0);
-        for (at, size) in sizes.into_iter().enumerate() {
-            if at > start && bytes + size > PORTION_BYTES {
+/// Splits keys of these types into the groups that one request may read.
+pub(super) fn portions(
+    redis: &mut Connection,
+    keys: &[Vec<u8>],
+    types: &[String],
+    max_bytes: Option<u64>,
+) -> RedisResult<Vec<Range<usize>>> {
+    let (mut portions, mut start, mut bytes) = (Vec::new(), 0, 0);
+    if let Some(max_bytes) = max_bytes.filter(|_| !keys.is_empty()) {
+        for (at, size) in sizes(redis, keys, types)?.into_iter().enumerate() {
+            if at > start && bytes + size > max_bytes {
                 portions.push(start..at);
                 (start, bytes) = (at, 0);
             }
             bytes += size;
         }
-        portions.push(start..keys.len());
-        Ok(portions)
     }
-
-    /// Checks that the server has evicted no key since the import began.
-    pub(super) fn check(&self, redis: &mut Connection, sink: &mut Sink) -> Result<(), Failure> {
-        let counts = evicted(redis).zip(self.before);
-        let Some(count @ 1..) = counts.map(|(now, before)| now.saturating_sub(before)) else {
-            return Ok(());
-        };
-        let loss = format!(
-            "Redis has evicted {} while it was read, so the import may lack some; raise its maxmemory first",
-            counted(count, "key")
-        );
-        sink.leave_behind("eviction", loss)
-    }
+    portions.extend(Some(start..keys.len()).filter(|last| !last.is_empty()));
+    Ok(portions)
 }
 
 /// Returns the size of the reply for each key.

@@ -1,7 +1,7 @@
 //! A running Redis. Its keys are read with their TTLs, and nothing is written to it.
 //!
-//! Each key of the scan arrives whole, or the import fails, unless the user lets it skip such keys. The copy is not a
-//! snapshot: `SCAN` may miss keys that are added while it runs.
+//! Each key arrives as one state of it, or the import fails, unless the user lets it skip such keys. The states of two
+//! keys may be of different moments, and `SCAN` may miss keys that are added while it runs.
 
 mod collection;
 mod commands;
@@ -12,22 +12,28 @@ mod survey;
 
 use std::time::{Duration, Instant};
 
-use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
+use common::types::{Collection, CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
 use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, pipe};
 
 use self::{
-    collection::{MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_short},
-    eviction::Eviction,
+    collection::{Page, is_unchanged, to_json, watch},
+    eviction::portions,
 };
 use super::{Sink, excerpt, seen::Seen};
 use crate::{
     formats::{Item, collection::Parts},
     output::Failure,
-    redis_server::{Server, info},
+    redis_server::{Info, Server},
 };
 
 /// The number of keys that a request asks for.
 const PAGE: usize = 200;
+
+/// The largest collection that is read with one command. Redis serves no other client meanwhile, and needs room for the reply.
+const MAX_WHOLE_BYTES: u64 = 32 << 20;
+
+const CHANGED: &str =
+    "it has changed while it was read, or this user may not send WATCH and MULTI to check that";
 
 const FIELD_TTLS: &str = "some of its fields expire, and raftnode has no TTLs for fields";
 
@@ -38,21 +44,22 @@ const FIELD_TTLS: &str = "some of its fields expire, and raftnode has no TTLs fo
 pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result<(), Failure> {
     let failure = |error| server.failure("read", &error);
     let mut redis = server.connect().map_err(failure)?;
-    let fields = info(&mut redis, "default");
-    survey::check_state(&fields)?;
+    let before = Info::read(&mut redis, "all");
+    survey::check_state(&before)?;
 
     // A wrong address or password must not cause the remarks below.
     cmd("SCAN").arg(0).exec(&mut redis).map_err(failure)?;
     if is_dry_run {
         commands::report(&mut redis, sink);
     }
-    survey::check_the_rest(&mut redis, server, &fields, sink)?;
+    survey::check_the_rest(&mut redis, server, &before, sink)?;
 
     let mut reader = Reader {
-        eviction: Eviction::of(&mut redis),
+        max_reply_bytes: eviction::max_reply_bytes(&before),
         has_field_ttls: field_ttls::are_possible(&mut redis),
         redis,
         sink,
+        is_dry_run,
         number: 0,
     };
     reader.scan().map_err(|stop| match stop {
@@ -60,9 +67,8 @@ pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result
         Stop::Import(failure) => failure,
     })?;
 
-    // A replica may have lost its primary during the scan.
-    survey::check_state(&info(&mut reader.redis, "default"))?;
-    reader.eviction.check(&mut reader.redis, reader.sink)
+    let after = Info::read(&mut reader.redis, "all");
+    survey::check_scan(&before, &after, is_dry_run, reader.sink)
 }
 
 /// Why reading ends early.
@@ -77,10 +83,12 @@ enum Stop {
 struct Reader<'a, 's> {
     redis: Connection,
     sink: &'a mut Sink<'s>,
-    eviction: Eviction,
+    /// The size that a reply should not exceed, if the server is a cache.
+    max_reply_bytes: Option<u64>,
     /// Whether the fields of a hash can expire in this server.
     has_field_ttls: bool,
-    /// The number of keys that were passed on.
+    is_dry_run: bool,
+    /// The number of the current key.
     number: u64,
 }
 
@@ -108,47 +116,63 @@ impl Reader<'_, '_> {
         let (mut cursor, mut seen) = (Some(0), Seen::default());
         while let Some(mut keys) = next_keys(&mut self.redis, &mut cursor)? {
             keys.retain(|key| seen.replace(key, 0).is_none());
-            let fetched = fetch(&mut self.redis, &keys, &self.eviction)?;
-            let read_at = Instant::now();
-
-            let contents = keys.iter().zip(&fetched);
-            let hashes = contents.filter_map(|(key, (content, _))| match content {
-                Content::Short(CollectionKind::Hash, all) => Some((&key[..], &all[..])),
-                _ => None,
-            });
-            let expiring =
-                field_ttls::find(&mut self.redis, hashes.filter(|_| self.has_field_ttls))?;
-
-            for (key, fetched) in keys.into_iter().zip(fetched) {
-                match expiring.contains(&key) {
-                    true => self.sink.skip(&key, FIELD_TTLS)?,
-                    false => self.key(key, fetched, read_at)?,
-                }
+            let types = types(&mut self.redis, &keys)?;
+            for range in portions(&mut self.redis, &keys, &types, self.max_reply_bytes)? {
+                self.portion(&keys[range.clone()], &types[range])?;
             }
         }
         Ok(())
     }
 
-    fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched, read_at: Instant) -> Result<(), Stop> {
-        // A TTL above the limit is shortened to the limit, as in a SET.
-        let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
-        self.number += 1;
-        let item = Item {
-            lifetime: ttl.map_or(Lifetime::Forever, |ttl| Lifetime::Ttl(ttl.min(MAX_TTL))),
-            read_at: Some(read_at),
-            ..Item::new(self.number, key, "")
-        };
-        match content {
-            Content::String(value) => self.string(item, value),
-            Content::Short(CollectionKind::Hash, fields) => self.hash(item, fields),
-            Content::Short(kind, elements) => self.whole(item, kind, elements),
-            Content::Collection(kind) => self.collection(item, kind),
-            Content::Unfit(reason) => Ok(self.sink.skip(&item.key, &reason)?),
-            Content::Gone => {
-                self.sink.skip_gone(&item.key);
-                Ok(())
+    /// Reads and passes on some keys of these types.
+    fn portion(&mut self, keys: &[Vec<u8>], types: &[String]) -> Result<(), Stop> {
+        let fetched = fetch(&mut self.redis, keys, types)?;
+        let read_at = Instant::now();
+
+        let contents = keys.iter().zip(&fetched);
+        let hashes = contents.filter_map(|(key, (content, _))| match content {
+            Content::Short(CollectionKind::Hash, all) => Some((&key[..], &all[..])),
+            _ => None,
+        });
+        let expiring = field_ttls::find(&mut self.redis, hashes.filter(|_| self.has_field_ttls))?;
+
+        for (key, (content, ttl)) in keys.iter().zip(fetched) {
+            self.number += 1;
+            let Some(item) = self.item(key, ttl, read_at) else {
+                continue;
+            };
+            match content {
+                _ if expiring.contains(key) => self.sink.skip(key, FIELD_TTLS)?,
+                Content::String(value) => self.string(item, value)?,
+                Content::Short(kind, elements) => {
+                    self.finish(item.clone(), Parts::new(item, kind, None), elements)?;
+                }
+                Content::Collection(kind) => {
+                    self.collection(key, Page::first(kind, self.max_reply_bytes))?;
+                }
+                Content::Unfit(reason) => self.sink.skip(key, &reason)?,
+                Content::Gone => self.sink.skip_gone(key),
             }
         }
+        Ok(())
+    }
+
+    /// Returns a key without its content, or skips it if the reply to `PTTL` says that it is gone.
+    fn item(&mut self, key: &[u8], ttl: i64, read_at: Instant) -> Option<Item> {
+        let lifetime = match ttl {
+            -1 => Lifetime::Forever,
+            // A TTL above the limit is shortened to the limit, as in a SET.
+            1.. => Lifetime::Ttl(Duration::from_millis(ttl.unsigned_abs()).min(MAX_TTL)),
+            _ => {
+                self.sink.skip_gone(key);
+                return None;
+            }
+        };
+        Some(Item {
+            lifetime,
+            read_at: Some(read_at),
+            ..Item::new(self.number, key.to_vec(), "")
+        })
     }
 
     fn string(&mut self, mut item: Item, value: Vec<u8>) -> Result<(), Stop> {
@@ -165,90 +189,70 @@ impl Reader<'_, '_> {
         Ok(self.sink.item(item)?)
     }
 
-    /// Passes on a hash with all its fields. It becomes a value if it fits.
-    fn hash(&mut self, item: Item, fields: Vec<Element>) -> Result<(), Stop> {
-        if let Some(json) = to_json(&fields) {
-            return Ok(self.sink.item(Item {
-                value: json.into(),
-                value_type: Some(ValueType::Hash),
-                ..item
-            })?);
-        }
-        self.whole(item, CollectionKind::Hash, fields)
-    }
+    /// Reads a collection in pages, so that Redis keeps serving its programs.
+    ///
+    /// Several pages are one state only if the key does not change meanwhile. If it does, it is read again as one page.
+    fn collection(&mut self, key: &[u8], first: Page) -> Result<(), Stop> {
+        let is_watched = watch(&mut self.redis, key);
+        let ttl = cmd("PTTL").arg(key).query(&mut self.redis)?;
+        let Some(item) = self.item(key, ttl, Instant::now()) else {
+            return Ok(());
+        };
 
-    /// Passes on a collection with all its elements.
-    fn whole(
-        &mut self,
-        item: Item,
-        kind: CollectionKind,
-        elements: Vec<Element>,
-    ) -> Result<(), Stop> {
-        let (key, line) = (item.key.clone(), item.line);
-        let mut parts = Parts::new(item, kind, None);
-        for element in elements {
-            parts.push(line, element, self.sink)?;
-        }
-        self.finish(&key, parts)
-    }
-
-    /// Reads a collection, a page at a time.
-    fn collection(&mut self, item: Item, kind: CollectionKind) -> Result<(), Stop> {
-        let (key, line) = (item.key.clone(), item.line);
-        let (mut last_id, mut groups) = (None, Vec::new());
-        if kind == CollectionKind::Stream {
-            match stream_info(&mut self.redis, &key) {
-                // Before the items, so that no group is ahead of them.
-                Some((id, true)) => (last_id, groups) = (id, groups::read(&mut self.redis, &key)?),
-                Some((id, false)) => last_id = id,
-                None if self.is_gone(&key)? => return Ok(()),
-                None => {
-                    return Ok(self.sink.skip(
-                        &key,
-                        "XINFO has failed to read its last id and consumer groups",
-                    )?);
-                }
+        // Before the items, so that no group is ahead of them.
+        let stream = match first.kind {
+            CollectionKind::Stream => groups::read(&mut self.redis, key)?,
+            _ => Some((None, Vec::new())),
+        };
+        let Some((last_id, groups)) = stream else {
+            if !self.is_gone(key)? {
+                let reason = "XINFO has failed to read its last id and consumer groups";
+                self.sink.skip(key, reason)?;
             }
-        }
+            return Ok(());
+        };
 
-        // A hash may fit into a value, so hold back its first fields.
-        let mut pages = Pages::new(&key, kind, self.eviction.max_reply_bytes());
-        let mut parts = Parts::new(item.clone(), kind, last_id);
+        // Hold the elements back while a second read is possible.
+        let mut parts = Parts::new(item.clone(), first.kind, last_id);
         let (mut held, mut bytes) = (Vec::new(), 0);
-        let is_hash = kind == CollectionKind::Hash;
-        while let Some(page) = pages.read(&mut self.redis)? {
-            if is_hash
+        let (mut next, mut pages) = (Some(first), 0);
+        while let Some(page) = next {
+            let (elements, following) = page.parse(page.request(key).query(&mut self.redis)?)?;
+            next = following.map(|page| page.fit(&elements, self.max_reply_bytes));
+            pages += 1;
+
+            if first.kind == CollectionKind::Hash
                 && self.has_field_ttls
-                && !field_ttls::find(&mut self.redis, [(&key[..], &page[..])])?.is_empty()
+                && !field_ttls::find(&mut self.redis, [(key, &elements[..])])?.is_empty()
             {
-                return Ok(self.sink.skip(&key, FIELD_TTLS)?);
+                return Ok(self.sink.skip(key, FIELD_TTLS)?);
             }
 
-            let length = |field: &Element| match field {
-                Element::Field(name, value) => name.len() + value.len(),
-                _ => 0,
-            };
-            bytes += page.iter().map(length).sum::<usize>();
-            held.extend(page);
-            if !is_hash || bytes > MAX_JSON_BYTES {
+            bytes += elements.iter().map(Element::size).sum::<u64>();
+            held.extend(elements);
+            if bytes > MAX_WHOLE_BYTES {
                 for element in held.drain(..) {
-                    parts.push(line, element, self.sink)?;
+                    parts.push(item.line, element, self.sink)?;
                 }
             }
         }
 
         // Without its last part, the writer drops the earlier ones.
-        if self.is_gone(&key)? {
+        if self.is_gone(key)? {
             return Ok(());
         }
-        if is_hash && bytes <= MAX_JSON_BYTES {
-            return self.hash(item, held);
+
+        // A dry run stores nothing, so any pages will do.
+        if pages == 1 || self.is_dry_run || is_watched && is_unchanged(&mut self.redis, key) {
+            held.extend(groups.into_iter().map(Element::from));
+            return self.finish(item, parts, held);
         }
 
-        for row in groups {
-            parts.push(line, row.into(), self.sink)?;
+        drop(held);
+        match first.widen().filter(|_| bytes <= MAX_WHOLE_BYTES) {
+            Some(whole) => self.collection(key, whole),
+            None => Ok(self.sink.skip(key, CHANGED)?),
         }
-        self.finish(&key, parts)
     }
 
     /// Skips a collection if it has vanished while it was read. Its pages have then ended early.
@@ -261,10 +265,24 @@ impl Reader<'_, '_> {
         Ok(is_gone)
     }
 
-    fn finish(&mut self, key: &[u8], parts: Parts) -> Result<(), Stop> {
+    /// Passes on the remaining elements of a collection. A whole hash becomes a value if it fits.
+    fn finish(&mut self, item: Item, mut parts: Parts, rest: Vec<Element>) -> Result<(), Stop> {
+        if parts.so_far() == Collection::new(CollectionKind::Hash, 0)
+            && let Some(json) = to_json(&rest)
+        {
+            return Ok(self.sink.item(Item {
+                value: json.into(),
+                value_type: Some(ValueType::Hash),
+                ..item
+            })?);
+        }
+
+        for element in rest {
+            parts.push(item.line, element, self.sink)?;
+        }
         match parts.into_last() {
             Some(last) => self.sink.item(last)?,
-            None => self.sink.skip_gone(key),
+            None => self.sink.skip_gone(&item.key),
         }
         Ok(())
     }
@@ -317,62 +335,36 @@ fn misfit(key: &[u8], kind: &str) -> Option<String> {
     (!is_known).then(|| format!("raftnode lacks its type, {}", excerpt(kind)))
 }
 
-fn fetch(
-    connection: &mut Connection,
-    keys: &[Vec<u8>],
-    eviction: &Eviction,
-) -> RedisResult<Vec<Fetched>> {
-    if keys.is_empty() {
-        return Ok(Vec::new());
-    }
-    let types = types(connection, keys)?;
-
-    let mut fetched = Vec::new();
-    for portion in eviction.portions(connection, keys, &types)? {
-        fetched.extend(fetch_contents(
-            connection,
-            &keys[portion.clone()],
-            &types[portion],
-        )?);
-    }
-    Ok(fetched)
-}
-
 /// Reads some keys of these types with one request.
-fn fetch_contents(
-    connection: &mut Connection,
-    keys: &[Vec<u8>],
-    types: &[String],
-) -> RedisResult<Vec<Fetched>> {
+fn fetch(redis: &mut Connection, keys: &[Vec<u8>], types: &[String]) -> RedisResult<Vec<Fetched>> {
     // Send two commands for each key, so that the replies come in pairs: the content and the TTL. `EXISTS` only fills
     // the place of a content that is not read.
     let mut reads = pipe();
     for (key, kind) in keys.iter().zip(types) {
-        match (kind.as_str(), CollectionKind::from_name(kind)) {
-            ("string", _) => _ = reads.cmd("GET").arg(key),
-            (_, Some(kind)) => read_short(&mut reads, key, kind),
-            (_, None) => _ = reads.cmd("EXISTS").arg(key),
-        }
+        match CollectionKind::from_name(kind).and_then(Page::short) {
+            Some(page) => reads.add_command(page.request(key)),
+            None if kind == "string" => reads.cmd("GET").arg(key),
+            None => reads.cmd("EXISTS").arg(key),
+        };
         reads.cmd("PTTL").arg(key);
     }
-    let mut replies = reads.query::<Vec<Value>>(connection)?.into_iter();
+    let mut replies = reads.query::<Vec<Value>>(redis)?.into_iter();
 
     // A collection that is incomplete in its reply becomes `Content::Collection`, and is read in pages later.
     let mut fetched = Vec::new();
     for (key, kind) in keys.iter().zip(types) {
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl: i64 = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
-        let value = match (misfit(key, kind), CollectionKind::from_name(kind), reply) {
-            _ if ttl == 0 || ttl < -1 => Content::Gone,
+        let content = match (misfit(key, kind), CollectionKind::from_name(kind), reply) {
             (Some(reason), ..) => Content::Unfit(reason),
             (_, _, Value::BulkString(value)) if kind == "string" => Content::String(value),
-            (_, Some(kind), reply) => match whole_short(reply, kind) {
-                Some(elements) => Content::Short(kind, elements),
-                None => Content::Collection(kind),
+            (_, Some(kind), reply) => match Page::short(kind).map(|page| page.parse(reply)) {
+                Some(Ok((elements, None))) => Content::Short(kind, elements),
+                _ => Content::Collection(kind),
             },
             _ => Content::Gone,
         };
-        fetched.push((value, ttl));
+        fetched.push((content, ttl));
     }
 
     Ok(fetched)

@@ -1,26 +1,26 @@
 //! Asks a server whether a scan finds all its data.
 
-use std::collections::BTreeMap;
-
 use redis::{Connection, cmd};
 
 use super::groups::{Fields, field};
 use crate::{
     formats::read::{Sink, excerpt},
-    output::{Exit, Failure},
-    redis_server::Server,
+    output::{Exit, Failure, text::counted},
+    redis_server::{Info, Server},
 };
 
-/// Fails if the server says that its data is incomplete or old.
-pub(super) fn check_state(info: &BTreeMap<String, String>) -> Result<(), Failure> {
-    let is = |name: &str, wanted: &str| info.get(name).is_some_and(|value| value == wanted);
-    let offset = |name: &str| info.get(name)?.parse::<u64>().ok();
-    let has_backlog = offset("slave_read_repl_offset") > offset("slave_repl_offset");
+/// The statistics of the commands that can move a key to a place that a scan has passed.
+const RENAMES: [&str; 3] = ["cmdstat_rename", "cmdstat_renamenx", "cmdstat_swapdb"];
 
-    let state = if is("loading", "1") || is("async_loading", "1") {
+/// Fails if the server says that its data is incomplete or old.
+pub(super) fn check_state(info: &Info) -> Result<(), Failure> {
+    let is_behind = info.is("master_link_status", "down")
+        || info.is("master_sync_in_progress", "1")
+        || info.number("slave_read_repl_offset") > info.number("slave_repl_offset");
+
+    let state = if info.is("loading", "1") || info.is("async_loading", "1") {
         "the server is loading its data"
-    } else if is("master_link_status", "down") || is("master_sync_in_progress", "1") || has_backlog
-    {
+    } else if is_behind {
         "the server is a replica that is not in sync with its primary"
     } else {
         return Ok(());
@@ -30,36 +30,58 @@ pub(super) fn check_state(info: &BTreeMap<String, String>) -> Result<(), Failure
     ))
 }
 
-/// Checks what the server has besides the keys of a scan. `fields` are those of `INFO`, which the server may refuse.
+/// Checks that no key has escaped the scan that ran between two replies to `INFO`.
+pub(super) fn check_scan(
+    before: &Info,
+    after: &Info,
+    is_dry_run: bool,
+    sink: &mut Sink,
+) -> Result<(), Failure> {
+    // A replica may have lost its primary.
+    check_state(after)?;
+
+    let evicted = |info: &Info| info.number("evicted_keys").unwrap_or(0);
+    if let count @ 1.. = evicted(after).saturating_sub(evicted(before)) {
+        let loss = format!(
+            "Redis has evicted {} while it was read, so the import may lack some; raise its maxmemory first",
+            counted(count, "key")
+        );
+        sink.leave_behind("eviction", loss)?;
+    }
+
+    // A dry run comes before the programs are stopped.
+    if !is_dry_run
+        && RENAMES
+            .iter()
+            .any(|name| before.get(name) != after.get(name))
+    {
+        let loss = "a program has renamed keys while Redis was read, so the import may lack some; stop that program first";
+        sink.leave_behind("rename", loss.to_owned())?;
+    }
+    Ok(())
+}
+
+/// Checks what the server has besides the keys of a scan.
 pub(super) fn check_the_rest(
     redis: &mut Connection,
     server: &Server,
-    fields: &BTreeMap<String, String>,
+    info: &Info,
     sink: &mut Sink,
 ) -> Result<(), Failure> {
-    // Each user may send HELLO, which Redis has from version 6 on.
-    let mut hello: Fields = cmd("HELLO").query(redis).unwrap_or_default();
-    let mut says = |name: &str, wanted: &str| {
-        field::<String>(&mut hello, name).is_some_and(|value| value == wanted)
-    };
-
-    if fields.is_empty() && says("role", "replica") {
+    let hello = Info::hello(redis);
+    if info.0.is_empty() && hello.is("role", "replica") {
         let message =
             "the server is a replica, and refuses INFO, which tells whether it is in sync";
         let failure = Failure::new(Exit::ERROR, "source_not_ready", message);
         return Err(failure.with_hint("import from the primary, or allow INFO to this user"));
     }
-    if says("mode", "cluster")
-        || fields
-            .get("cluster_enabled")
-            .is_some_and(|value| value == "1")
-    {
+    if hello.is("mode", "cluster") || info.is("cluster_enabled", "1") {
         let loss = "the other primaries of this Redis Cluster have further keys, and each needs its own import";
         sink.leave_behind("cluster", loss.to_owned())?;
     }
 
     // A URL without a database may be meant as the whole server.
-    if let Some(rest) = other_databases(fields, server.database()) {
+    if let Some(rest) = other_databases(info, server.database()) {
         if !server.names_database {
             let hint = "end the URL with the number of a database, such as /0, and import each one separately";
             return Err(Failure::usage(rest, hint));
@@ -68,12 +90,9 @@ pub(super) fn check_the_rest(
     }
 
     // The scan would find such a hash only after it has passed on other keys.
-    let keyspace = fields.get(&format!("db{}", server.database()));
-    let expiring = keyspace.and_then(|counts| {
-        counts
-            .split(',')
-            .find_map(|count| count.strip_prefix("subexpiry="))
-    });
+    let keyspace = info.get(&format!("db{}", server.database()));
+    let mut counts = keyspace.unwrap_or_default().split(',');
+    let expiring = counts.find_map(|count| count.strip_prefix("subexpiry="));
     if let Some(count) = expiring.filter(|count| *count != "0") {
         let loss =
             format!("raftnode has no TTLs for fields, so it cannot import {count} of the hashes");
@@ -94,7 +113,7 @@ pub(super) fn check_the_rest(
 }
 
 /// Describes the other databases with keys, unless there are none.
-fn other_databases(info: &BTreeMap<String, String>, database: i64) -> Option<String> {
+fn other_databases(Info(info): &Info, database: i64) -> Option<String> {
     if info.is_empty() {
         return Some(
             "the server refuses INFO to this user, so other databases may have keys, too"
@@ -113,23 +132,18 @@ mod tests {
 
     #[test]
     fn a_server_that_loads_or_lags_is_refused() {
-        let is_ready = |name: &str, value: &str| {
-            check_state(&[(name.to_owned(), value.to_owned())].into()).is_ok()
-        };
+        let is_ready = |text: &str| check_state(&Info::parse(text)).is_ok();
 
-        assert!(is_ready("loading", "0") && is_ready("master_link_status", "up"));
-        assert!(!is_ready("master_link_status", "down"));
-        for name in ["loading", "async_loading", "master_sync_in_progress"] {
-            assert!(!is_ready(name, "1"), "{name}");
-        }
-
-        for (applied, is_in_sync) in [("9", false), ("65", true)] {
-            let info = [
-                ("slave_read_repl_offset", "65"),
-                ("slave_repl_offset", applied),
-            ];
-            let info = info.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            assert_eq!(check_state(&info.into()).is_ok(), is_in_sync);
+        assert!(is_ready("loading:0\nmaster_link_status:up"));
+        assert!(is_ready("slave_read_repl_offset:65\nslave_repl_offset:65"));
+        for text in [
+            "loading:1",
+            "async_loading:1",
+            "master_link_status:down",
+            "master_sync_in_progress:1",
+            "slave_read_repl_offset:65\nslave_repl_offset:9",
+        ] {
+            assert!(!is_ready(text), "{text}");
         }
     }
 }
