@@ -14,8 +14,8 @@ use common::{
     client::Report,
     protocol::{EvictionPolicy, Step, StepResult, WayBack},
     types::{
-        CollectionKind, Consistency, Element, Entry, Get, Grant, Lifetime, MAX_DELETE_BYTES,
-        MAX_KEY_BYTES, NamespaceInfo, Quota, Role, Sender, ValueType,
+        CollectionKind, Element, Entry, Get, Grant, Lifetime, MAX_DELETE_BYTES, MAX_KEY_BYTES,
+        NamespaceInfo, Quota, Role, Sender, ValueType,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};

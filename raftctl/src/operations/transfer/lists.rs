@@ -90,7 +90,7 @@ impl<'a> Finder<'a> {
         };
 
         let names = page.iter().flat_map(|entry| steps(&entry.key));
-        let firsts = names.filter(|(_, name)| name == "0");
+        let firsts = names.filter(|(stem, name)| name == "0" && stem.starts_with(&prefix));
         self.candidates.extend(firsts.map(|(stem, _)| stem));
 
         // A page that is not full reaches the end of the prefix.
