@@ -547,7 +547,7 @@ async fn a_long_poll_of_a_single_member_lasts_as_long_as_requested() {
 #[tokio::test]
 async fn a_move_is_a_delete_and_a_put_for_watches_and_a_rename_or_a_set_for_subscribers() {
     let cluster = Cluster::single(&[]).await;
-    let client = cluster.direct(0).await;
+    let client = cluster.client().await;
     let [mut subscriber, mut redis] = [0; 2].map(|_| resp::Client::connect(cluster.address(0)));
     redis.run("SET a v; SELECT 2; SET other v; CONFIG SET notify-keyspace-events KA");
     subscriber.run("PSUBSCRIBE __keyspace@*");
