@@ -157,6 +157,7 @@ fn a_usage_error_repeats_no_part_of_a_value() {
         ("bloom check ns k --s3cret", "--value=TEXT"),
         ("bloom info ns k s3cret", "unexpected argument"),
         ("-e redis://a?password=s3cret status", "HOST:PORT"),
+        ("hll PW=s3cret", "unrecognized subcommand"),
         ("get ns k --metta", "'--metta'"),
     ] {
         let error = parse(line).unwrap_err().to_string();

@@ -64,10 +64,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
     let keys = args.keys.iter().cloned().map(WatchTarget::Key);
     for target in keys.chain(args.prefix.clone().map(WatchTarget::Prefix)) {
+        // A prefix would select more than a pattern that goes on after its star.
+        let mut inner = target.prefix().iter().rev().skip(1);
+        let is_prefix = inner.all(|byte| *byte != b'*');
         let checked = pattern::check(namespace, target, CURRENT, &client).await;
-        checked.map_err(|failure| {
-            let list = failure.hint().unwrap_or_default();
-            failure.with_hint(hint![list, ", and --prefix deletes them"])
+        checked.map_err(|failure| match failure.hint().filter(|_| is_prefix) {
+            Some(list) => failure.with_hint(hint![list, ", and --prefix deletes them"]),
+            None => failure,
         })?;
     }
 

@@ -24,9 +24,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 const DETAILS: &str = "\
 Waits to become leader, prints a record when elected, and leads until Ctrl-C. Candidates become \
-leader in order of arrival. Others can read VALUE, such as an address. If raftctl cannot renew \
-the leadership within --ttl, it is lost and the exit code is 1. Each leader has a greater token \
-than the one before; see `raftctl lock --help`.
+leader in order of arrival. If raftctl cannot renew the leadership within --ttl, the exit code is 1. \
+Each leader has a greater token than the one before; see `raftctl lock --help`.
 
 With CMD, raftctl leads while CMD runs, and treats CMD as `raftctl lock` does.
 
@@ -36,9 +35,6 @@ VALUE, each `-` without a leader.";
 /// The arguments of `raftctl elect`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = DETAILS)]
-#[command(
-    override_usage = "raftctl elect [OPTIONS] <NS> <NAME> <VALUE> [-- <CMD>...]\n       raftctl elect <NS> <NAME> --observe"
-)]
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]

@@ -35,8 +35,7 @@ alive within its TTL.";
 const KEEPALIVE: &str = "\
 If the lease has expired, the exit code is 3 and its keys are gone.
 
---follow renews the lease every third of its TTL and prints a line each time, until the lease \
-expires or you press Ctrl-C. After Ctrl-C, the lease expires on its own.";
+--follow renews the lease every third of its TTL. After Ctrl-C, the lease expires on its own.";
 
 /// The subcommands of `raftctl lease`.
 #[derive(clap::Subcommand, Debug)]

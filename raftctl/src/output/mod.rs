@@ -15,14 +15,15 @@ pub(crate) mod text;
 use std::{
     cell::RefCell,
     io::{self, BufWriter, IsTerminal, Stdout, Write},
+    sync::LazyLock,
     time::Duration,
 };
 
 use anstream::AutoStream;
 use clap::{ColorChoice, ValueEnum};
-use common::token::redact;
 use dialoguer::console::Term;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use regex::Regex;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     io::Errno,
@@ -378,7 +379,14 @@ pub(crate) fn print_usage_error(error: &clap::Error) {
     let _ = anstream::stderr().write_all(text.as_bytes());
 }
 
-/// Writes in one piece, without tokens and the passwords of URLs. If stderr is closed, nobody can be told.
+/// Hides tokens and the passwords of URLs, for the messages that must name a file, a namespace or a URL.
+fn redact(text: &str) -> String {
+    static IN_QUERY: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"([?&]password=)[^\s"'`\\]+"#).expect("a valid pattern"));
+    common::token::redact(&IN_QUERY.replace_all(text, "$1..."))
+}
+
+/// Writes in one piece, without secrets. If stderr is closed, nobody can be told.
 fn to_stderr(text: &str) {
     let _ = io::stderr().write_all(redact(text).as_bytes());
 }

@@ -51,12 +51,14 @@ pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error
         let tips = ContextValue::StyledStrs(vec![tip.into()]);
         error.insert(ContextKind::Suggested, tips);
     }
-    let hidden = ContextValue::String("...".into());
-    if may_be_value || is_stray && !is_option {
-        error.insert(ContextKind::InvalidArg, hidden);
-    } else if error.kind() == ErrorKind::ValueValidation {
-        error.insert(ContextKind::InvalidValue, hidden);
-    }
+    let is_variable = context(&error, ContextKind::InvalidSubcommand).contains('=');
+    let word = match error.kind() {
+        _ if may_be_value || is_stray && !is_option => ContextKind::InvalidArg,
+        ErrorKind::ValueValidation => ContextKind::InvalidValue,
+        _ if is_variable => ContextKind::InvalidSubcommand,
+        _ => return error,
+    };
+    error.insert(word, ContextValue::String("...".into()));
     error
 }
 
