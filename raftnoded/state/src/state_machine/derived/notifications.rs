@@ -68,10 +68,13 @@ impl Notifications {
             return;
         }
         let mut own = self.all.split_off(from);
+        let is_rename = match steps {
+            [Step::Move(step)] => step.from.namespace == step.to.namespace,
+            _ => matches!(steps, [Step::Rename(_)]),
+        };
+
         // Redis first adds the new name, even if that replaces a key.
-        if let [Step::Rename(_)] = steps
-            && let Some(last) = own.last().cloned()
-        {
+        if is_rename && let Some(last) = own.last().cloned() {
             own.retain(|it| it.name != NEW);
             own.insert(0, Notification { name: NEW, ..last });
             own.sort_by_key(|it| it.name != "expired");
@@ -85,7 +88,7 @@ impl Notifications {
                 other => names.push(other),
             }
             // A collection goes with its last element.
-            if notification.name == DEL && !matches!(steps, [Step::Rename(_)]) {
+            if notification.name == DEL && !is_rename {
                 names.push(DEL);
             }
             let named = names.into_iter().map(|name| Notification {
