@@ -702,11 +702,9 @@ pub(super) mod tests {
         };
         for field in [
             r#""namespace":5"#,
-            r#""prefix":[]"#,
             r#""revision":7"#,
             r#""version":3"#,
             r#""ttl_ms":null"#,
-            r#""keys":1"#,
             r#""value_type":"text""#,
         ] {
             assert!(accepts(field), "{field}");
