@@ -132,10 +132,20 @@ async fn only_the_holder_runs_its_command() {
 }
 
 #[tokio::test]
-async fn the_value_of_a_candidate_may_look_like_an_option() {
+async fn two_dashes_before_the_value_of_a_candidate_only_end_the_options() {
     let (_cluster, raftctl, _) = single().await;
-    let words = ["elect", "default", "a", "--value=--yes"];
-    Running::start(&raftctl, &words).shows("--yes").await;
+    for line in [
+        "elect default a -- --yes",
+        "elect -- default b --yes",
+        "elect default c --value=--yes",
+    ] {
+        let words: Vec<_> = line.split(' ').collect();
+        Running::start(&raftctl, &words).shows("--yes").await;
+    }
+    assert_eq!(
+        start(&raftctl, "elect default d").exit_code().await,
+        Some(2)
+    );
 }
 
 #[tokio::test]

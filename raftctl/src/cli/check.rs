@@ -50,14 +50,6 @@ pub(super) fn help(arguments: &[OsString], error: Error) -> Error {
     parsed.err().filter(Error::use_stderr).unwrap_or(error)
 }
 
-/// Returns whether a word is followed by short global options without values, such as `-q`, `-v` or `-qy`.
-pub(super) fn flags_follow(word: &[u8], arguments: &[OsString]) -> bool {
-    arguments.windows(2).any(|pair| {
-        let is_flag = matches!(pair[1].as_encoded_bytes(), [b'-', b'q' | b'v' | b'y', ..]);
-        pair[0].as_encoded_bytes() == word && is_flag
-    })
-}
-
 fn with_copies(command: Command, options: &[Arg]) -> Command {
     command.mut_subcommands(|subcommand| with_copies(subcommand, options).args(options))
 }

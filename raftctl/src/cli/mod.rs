@@ -354,13 +354,6 @@ impl Cli {
             Command::Login(args) if access.names_other_than(&args.endpoint) => Some(
                 "a login takes no other cluster than its argument\n\n  tip: --name names the new context",
             ),
-            Command::Put(args)
-                if !args.has_value() && check::flags_follow(&args.at.key, arguments) =>
-            {
-                Some(
-                    "the word after the key could be an option or the value\n\n  tip: write --value=TEXT; to read stdin, give - as the value",
-                )
-            }
             // etcdctl runs that word.
             Command::Watch(_) if ends_with_script => Some(
                 "watch runs no command after --\n\n  tip: --exec CMD runs one for each change; for a prefix, omit --",
@@ -497,7 +490,7 @@ impl Command {
             Self::Bloom(command) => vec![command.need()],
             Self::Groups(args) => vec![args.need()],
             Self::Lock(args) => vec![args.need()],
-            Self::Elect(args) => vec![args.need()],
+            Self::Elect(args) => Vec::from_iter(args.need()),
             Self::Register(args) => vec![args.need()],
             Self::Put(_) | Self::Touch(_) | Self::Incr(_) | Self::Edit(_) | Self::Undo(_) => {
                 Vec::from_iter(only.map(|(namespace, key)| Need::write(namespace, key)))

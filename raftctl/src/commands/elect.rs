@@ -14,7 +14,7 @@ use crate::{
     args::{bytes, parse_duration, parse_lease_ttl},
     coordination::{hold::Claim, tenure::Kind},
     mistakes::grant::Need,
-    output::{Failure, Output, Table},
+    output::{Failure, Output, Table, command, hint},
     system::signals::Signals,
     waiting::follow::{Follow, trigger},
 };
@@ -24,8 +24,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 const DETAILS: &str = "\
 Waits to become leader, prints a record when elected, and leads until Ctrl-C. Candidates become \
-leader in order of arrival. If raftctl cannot renew the leadership within --ttl, the exit code is 1. \
-Each leader has a greater token than the one before; see `raftctl lock --help`.
+leader in order of arrival. Others can read VALUE, such as an address. If raftctl cannot renew \
+the leadership within --ttl, it is lost and the exit code is 1. Each leader has a greater token \
+than the one before; see `raftctl lock --help`.
 
 With CMD, raftctl leads while CMD runs, and treats CMD as `raftctl lock` does.
 
@@ -35,15 +36,18 @@ VALUE, each `-` without a leader.";
 /// The arguments of `raftctl elect`.
 #[derive(clap::Args, Debug)]
 #[command(after_help = DETAILS)]
+#[command(
+    override_usage = "raftctl elect [OPTIONS] <NS> <NAME> <VALUE> [-- <CMD>...]\n       raftctl elect <NS> <NAME> --observe"
+)]
 pub(crate) struct Args {
     /// Namespace
-    #[arg(value_name = "NS")]
-    namespace: String,
+    #[arg(value_name = "NS", required_unless_present = "command", value_parser = bytes())]
+    namespace: Option<Bytes>,
     /// Name of the election
-    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
-    name: String,
+    #[arg(required_unless_present = "command", value_parser = bytes())]
+    name: Option<Bytes>,
     /// Value that others can read, such as an address
-    #[arg(required_unless_present_any = ["observe", "text"], allow_negative_numbers = true, value_parser = bytes())]
+    #[arg(required_unless_present_any = ["observe", "text", "command"], allow_negative_numbers = true, value_parser = bytes())]
     value: Option<Bytes>,
     /// The value, which may be any text
     #[arg(long = "value", conflicts_with = "value", allow_hyphen_values = true, value_parser = bytes())]
@@ -55,7 +59,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     wait: Option<Duration>,
     /// Print the leader and every change
-    #[arg(long, conflicts_with_all = ["value", "text", "ttl", "wait", "command"])]
+    #[arg(long, conflicts_with_all = ["value", "text", "ttl", "wait"])]
     observe: bool,
     #[command(flatten)]
     program: ProgramArgs,
@@ -64,34 +68,78 @@ pub(crate) struct Args {
     command: Vec<Bytes>,
 }
 
+/// The arguments without a flag.
+struct Words<'a> {
+    namespace: &'a str,
+    name: &'a str,
+    value: Option<&'a Bytes>,
+    command: &'a [Bytes],
+}
+
 impl Args {
-    /// Returns the keys that a grant must cover.
-    pub(crate) fn need(&self) -> Need<'_> {
-        Need::queue(&self.namespace, &self.name, !self.observe)
+    /// `--` starts a command only after the value. Before it, it only ends the options, as in `elect NS NAME -- -x`.
+    fn words(&self) -> Option<Words<'_>> {
+        let has_command = self.value.is_some() || self.text.is_some() && self.name.is_some();
+        let (rest, command) =
+            self.command
+                .split_at(if has_command { 0 } else { self.command.len() });
+        let given = [&self.namespace, &self.name, &self.value]
+            .into_iter()
+            .flatten();
+        let mut all = given.chain(rest).chain(&self.text);
+        let words = Words {
+            namespace: str::from_utf8(all.next()?).ok()?,
+            name: str::from_utf8(all.next()?)
+                .ok()
+                .filter(|it| !it.is_empty())?,
+            value: all.next(),
+            command,
+        };
+        (all.next().is_none() && words.value.is_none() == self.observe).then_some(words)
     }
 
-    /// Returns the value, which only an observer lacks.
+    /// Returns the keys that a grant must cover.
+    pub(crate) fn need(&self) -> Option<Need<'_>> {
+        let words = self.words()?;
+        Some(Need::queue(words.namespace, words.name, !self.observe))
+    }
+
     pub(crate) fn value(&self) -> Option<&Bytes> {
-        self.value.as_ref().or(self.text.as_ref())
+        self.words()?.value
     }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let words = args.words().ok_or_else(|| {
+        Failure::usage(
+            "an election needs a namespace, a name, and either a value or --observe",
+            hint![
+                "to run a command, write ",
+                command("elect NS NAME VALUE -- CMD")
+            ],
+        )
+    })?;
+
     let claim = Claim {
         output: &invocation.output,
         kind: Kind::Election,
-        namespace: &args.namespace,
-        name: &args.name,
+        namespace: words.namespace,
+        name: words.name,
         ttl: args.ttl,
     };
-    let Some(value) = args.value() else {
+    let Some(value) = words.value else {
         let client = args.program.startup.connect(invocation).await?;
         return observe(&claim, &client, &mut Signals::listen()?).await;
     };
-
+    if args.name.is_some() && words.command.len() < args.command.len() && !value.starts_with(b"-") {
+        return Err(Failure::usage(
+            "the word after -- could be the value or a command",
+            "for a value, write --value=TEXT; to run a command, give a value before --",
+        ));
+    }
     let (mut supervisor, client) = args.program.begin(invocation).await?;
     claim
-        .hold(&client, value, args.wait, &args.command, &mut supervisor)
+        .hold(&client, value, args.wait, words.command, &mut supervisor)
         .await
 }
 

@@ -76,7 +76,7 @@ fn parse_type(name: &str) -> Result<ValueType, &'static str> {
 
 impl Args {
     /// Returns whether the command line has the value, or says where it is.
-    pub(crate) fn has_value(&self) -> bool {
+    fn has_value(&self) -> bool {
         self.value.is_some() || self.text.is_some() || self.file.is_some()
     }
 

@@ -88,7 +88,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("set|put _ _ _ keepttl", KEEP_TTL),
     ("set|put _ _ _ _ ...", "a value with spaces needs quotes, such as 'two words'"),
     ("register|elect _ _ _ _ ...", DASHES),
-    ("register|elect _ _", "give a value before --; write one that begins with a dash as --value=TEXT"),
+    ("register _ _", "give a value before --; write one that begins with a dash as --value=TEXT"),
     ("lock _ _ _ ...", DASHES),
     ("lock ls|list", "`raftctl tui --screen locks` lists the locks"),
     ("create|add ns|namespace ...", CREATE),
