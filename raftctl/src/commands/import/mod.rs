@@ -119,7 +119,7 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
-    /// Go on without the keys, columns and settings that cannot be imported, leave the keys that cannot be deleted, and let a cache evict keys
+    /// Go on without the keys, fields and settings that cannot be imported, leave the keys that cannot be deleted, and let a cache evict keys
     #[arg(long, visible_alias = "skip-too-large")]
     skip_unfit: bool,
     /// Accept an empty file, pipe, folder or Redis database

@@ -13,7 +13,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{Format, Sink, invalid};
+use super::{Format, Sink, excerpt, invalid};
 use crate::{
     formats::{Item, shape},
     output::{Failure, text::from_base64},
@@ -212,7 +212,8 @@ impl Object<'_> {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
             let is_unused = value.get() == "null" || is(&"flags") && value.get() == "0";
             if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
-                sink.leave_unknown("field", name)?;
+                let loss = format!("cannot import the unknown field {}", excerpt(name));
+                sink.leave_behind("field", loss)?;
             }
         }
 

@@ -172,15 +172,6 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
-    /// Leaves out a column or a field that means nothing to an import.
-    ///
-    /// # Errors
-    /// Without `--skip-unfit`.
-    pub(super) fn leave_unknown(&mut self, kind: &str, name: &str) -> Result<(), Failure> {
-        let loss = format!("cannot import the unknown {kind} {}", excerpt(name));
-        self.leave_behind(kind, loss)
-    }
-
     /// Leaves out a key that cannot arrive.
     ///
     /// # Errors

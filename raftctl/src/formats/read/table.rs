@@ -5,8 +5,8 @@ use std::io::{self, BufRead, Read};
 use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
 use super::{
-    Sink, check_mark, detect::HEAD_BYTES, invalid, lines, meter::Meter, quotes::StrictQuotes,
-    record::lifetime, unreadable,
+    Sink, check_mark, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter,
+    quotes::StrictQuotes, record::lifetime, unreadable,
 };
 use crate::{
     formats::{Item, cell},
@@ -162,7 +162,11 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         for (index, cell) in row.iter().enumerate() {
             match header.names.get(index) {
                 _ if cell.is_empty() || used.contains(&Some(index)) => {}
-                Some(name) => sink.leave_unknown("column", name)?,
+                // People keep remarks beside the values in a spreadsheet.
+                Some(name) => sink.warn_of(
+                    "column",
+                    format!("the unknown column {} is ignored", excerpt(name)),
+                ),
                 None => {
                     let message = "the row is longer than the header; put the value in quotes";
                     return Err(invalid(line, message));

@@ -170,7 +170,7 @@ fn a_ttl_has_several_spellings() {
 }
 
 #[test]
-fn an_unknown_field_or_column_is_left_out_only_on_request() {
+fn an_unknown_field_is_left_out_only_on_request() {
     for (text, name) in [
         (
             r#"{"key":"a","value":"1","expires":1}"#,
@@ -180,7 +180,6 @@ fn an_unknown_field_or_column_is_left_out_only_on_request() {
             r#"[{"key":"a","value":"MQ==","flags":7}]"#,
             "field \"flags\"",
         ),
-        ("key,value,owner\na,1,x\n", "column \"owner\""),
     ] {
         let loss = format!("cannot import the unknown {name}");
         refuses(read(text), &loss);
@@ -194,10 +193,10 @@ fn an_unknown_field_or_column_is_left_out_only_on_request() {
         assert_eq!(skipped.pairs(), ["a=1"]);
     }
 
-    // These lose nothing.
+    // These lose no part of a key.
     for text in [
         r#"{"key":"a","value":"1","note":null,"revision":"2"}"#,
-        "key,value,owner\na,1,\n",
+        "key,value,owner\na,1,x\n",
     ] {
         assert_eq!(read(text).pairs(), ["a=1"]);
     }
