@@ -17,7 +17,7 @@ use tarpc::{ClientMessage, Response, client};
 use super::{dispatch::Dispatch, greeting::greet, local::Line};
 use crate::{
     error::{Error, format_duration},
-    protocol::{ControlClient, DataClient, EmbeddedMember, Lineage},
+    protocol::{ControlClient, DataClient, Descent, EmbeddedMember},
     token::Token,
     transport::{
         self, AwaitLeader, Connection, Credentials, Hello, HelloReply, MAX_REPLY_BYTES,
@@ -82,7 +82,7 @@ impl<T: Into<String>> From<T> for Route {
 pub(super) struct Link {
     pub(super) data: DataClient<Line>,
     leads: bool,
-    /// See [`Lineage::restored_at`]. It tells apart the clusters that one client uses over time.
+    /// See [`Descent::restored_at`]. It tells apart the clusters that one client uses over time.
     pub(super) restored_at: Revision,
     about: Arc<ServerInfo>,
 }
@@ -150,7 +150,7 @@ impl Link {
         Self {
             data: line.into(),
             leads: leads(welcome),
-            restored_at: Lineage::of(&welcome.cluster_id).restored_at,
+            restored_at: Descent::of(&welcome.cluster_id).restored_at,
             about: Arc::new(about),
         }
     }
@@ -170,7 +170,7 @@ impl Link {
         };
 
         self.leads = leads(&welcome);
-        self.restored_at = Lineage::of(&welcome.cluster_id).restored_at;
+        self.restored_at = Descent::of(&welcome.cluster_id).restored_at;
         Some((self, welcome))
     }
 

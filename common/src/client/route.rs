@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{ClientConfig, link::Link};
 use crate::{
     error::Error,
-    protocol::{EmbeddedMember, Lineage},
+    protocol::{Descent, EmbeddedMember},
     transport::{Welcome, context_until},
     types::{Leader, Member, Revision},
 };
@@ -73,7 +73,7 @@ pub(super) struct State {
 /// The one cluster that a client uses.
 struct ChosenCluster {
     id: String,
-    lineage: Lineage,
+    lineage: Descent,
     /// The address at which the client first met it, for errors.
     met_at: String,
 }
@@ -82,7 +82,7 @@ impl ChosenCluster {
     fn new(id: &str, met_at: &str) -> Self {
         Self {
             id: id.to_owned(),
-            lineage: Lineage::of(id),
+            lineage: Descent::of(id),
             met_at: met_at.to_owned(),
         }
     }
@@ -128,7 +128,7 @@ pub(super) fn successor(error: &Error) -> Option<&str> {
             cluster,
             first_cluster,
             ..
-        } if Lineage::of(cluster).succeeds(Lineage::of(first_cluster)) => Some(cluster),
+        } if Descent::of(cluster).succeeds(Descent::of(first_cluster)) => Some(cluster),
         _ => None,
     }
 }
@@ -367,7 +367,7 @@ impl Router {
         let successors = failed
             .iter()
             .filter_map(|(address, error)| Some((address, successor(error)?)));
-        let Some((address, cluster)) = successors.max_by_key(|(_, id)| Lineage::of(id).restored_at)
+        let Some((address, cluster)) = successors.max_by_key(|(_, id)| Descent::of(id).restored_at)
         else {
             return false;
         };

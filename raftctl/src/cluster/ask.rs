@@ -5,7 +5,7 @@ use std::{fmt, time::Duration};
 use common::{
     Client, Error,
     client::Route,
-    protocol::Lineage,
+    protocol::Descent,
     transport::{Credentials, names},
     types::{Lag, Member, MemberDetails, MemberStatus, Role, TransferDirection},
 };
@@ -677,7 +677,7 @@ fn follow_restore(id: String, reports: &[(String, MemberStatus)]) -> String {
         return id;
     }
     all().fold(id, |latest, status| {
-        match Lineage::of(&status.cluster_id).succeeds(Lineage::of(&latest)) {
+        match Descent::of(&status.cluster_id).succeeds(Descent::of(&latest)) {
             true => status.cluster_id.clone(),
             false => latest,
         }

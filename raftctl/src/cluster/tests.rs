@@ -1,6 +1,6 @@
 use common::{
     Error,
-    protocol::Lineage,
+    protocol::Descent,
     types::{Formats, Lag, Role},
 };
 
@@ -439,7 +439,7 @@ fn a_cluster_that_has_grown_from_an_old_image_is_kept_apart() {
 #[test]
 fn a_restored_member_replaces_a_cluster_without_a_majority() {
     let restored = MemberStatus {
-        cluster_id: format!("{:032x}", Lineage::descendant(0xc0ffee, 1 << 50)),
+        cluster_id: format!("{:032x}", Descent::descendant(0xc0ffee, 1 << 50)),
         members: vec![member(1)],
         ..status(1, Role::Leader, Some(1))
     };

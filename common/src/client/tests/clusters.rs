@@ -78,7 +78,7 @@ async fn a_write_without_a_reply_is_not_repeated_after_a_restore() {
     let member = Played::start(1, Greeting::Leads, Behaviour::HangUp).await;
     member.belongs_to("a");
     let client = Client::connect(config([&member])).await.unwrap();
-    let restored = crate::protocol::Lineage::descendant(0xa, 100);
+    let restored = crate::protocol::Descent::descendant(0xa, 100);
     member.belongs_to(format!("{restored:032x}").leak());
     let lost = client.write(put("k")).await;
     assert!(

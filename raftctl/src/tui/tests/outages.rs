@@ -184,7 +184,7 @@ fn a_restored_cluster_becomes_that_of_the_client() {
         let parent = u128::from_str_radix(&statuses()[0].cluster_id, 16).unwrap();
         let id = format!(
             "{:032x}",
-            common::protocol::Lineage::descendant(parent, 1000)
+            common::protocol::Descent::descendant(parent, 1000)
         );
         let restored = MemberStatus {
             cluster_id: id.clone(),

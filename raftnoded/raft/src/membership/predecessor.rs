@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use common::protocol::{Command, Lineage};
+use common::protocol::{Command, Descent};
 use parking_lot::Mutex;
 use raftnoded_state::state_machine::{Action, Position, Proposal};
 
@@ -73,7 +73,7 @@ impl Predecessor {
             recovered_at: codec::decode(&files.read_bytes(RECOVERED_AT)).unwrap_or_default(),
             usage: Mutex::new(Usage {
                 is_used: false,
-                checked: Lineage::restored_at(consensus.id().cluster),
+                checked: Descent::restored_at(consensus.id().cluster),
             }),
             has_dropped_claim: AtomicBool::new(!files.read(OLD_MAJORITY).is_empty()),
         })

@@ -12,7 +12,7 @@
 
 use std::{fmt, io, time::Duration};
 
-use common::protocol::Lineage;
+use common::protocol::Descent;
 use futures::future::join_all;
 use raftnoded_base::tls::Keys;
 use raftnoded_state::state_machine::Position;
@@ -72,7 +72,7 @@ impl Stranger {
 
 /// The id of a cluster shows its ancestry, unless an early release has created it.
 fn descends_from(cluster: u128, ancestor: u128) -> bool {
-    let lineage = |id: u128| Lineage::of(&format!("{id:x}"));
+    let lineage = |id: u128| Descent::of(&format!("{id:x}"));
     lineage(cluster).succeeds(lineage(ancestor))
 }
 

@@ -15,7 +15,7 @@ mod archive;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use common::protocol::Lineage;
+use common::protocol::Descent;
 
 use super::{
     cluster_id,
@@ -84,8 +84,8 @@ impl Catalog {
         let id = cluster.id;
         self.clusters.iter().filter(move |other| {
             id.zip(other.id).is_some_and(|(id, other)| {
-                Lineage::are_relatives(id, other)
-                    && Lineage::restored_at(other) < Lineage::restored_at(id)
+                Descent::are_relatives(id, other)
+                    && Descent::restored_at(other) < Descent::restored_at(id)
             })
         })
     }
@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn files_are_sorted_by_cluster_and_schedule() {
-        let (original, copy) = (7, Lineage::descendant(7, 99));
+        let (original, copy) = (7, Descent::descendant(7, 99));
         let paths = [
             format!("{original:032x}/daily/{BACKUP}"),
             format!("{original:032x}/daily/{LOG}"),

@@ -13,7 +13,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, fmt::Write as _};
 
-use common::protocol::Lineage;
+use common::protocol::Descent;
 use raftnoded_base::process::failure::{DATA, Failure};
 use raftnoded_raft::stored_members;
 use raftnoded_state::state_machine;
@@ -167,7 +167,7 @@ pub(crate) fn describe(folder: &Folder, catalog: &Catalog, cluster: &Cluster) ->
 }
 
 fn origin(id: u128) -> &'static str {
-    match Lineage::restored_at(id) {
+    match Descent::restored_at(id) {
         0 => "an original",
         _ => "a restore or a recovery",
     }

@@ -3,7 +3,7 @@
 //! They may lie outside the place that the user has named: in the log beside a backup, in another schedule, or in a
 //! cluster that was restored from this one.
 
-use common::protocol::Lineage;
+use common::protocol::Descent;
 
 use super::{
     Choice, Folder,
@@ -55,7 +55,7 @@ fn surroundings(schedule: &Folder) -> Result<Catalog, String> {
     // The user may have the right to list only the named folder.
     let mut catalog = list(&folder_of(id)).or_else(|_| list(schedule))?;
     for other in root.clusters().unwrap_or_default() {
-        if other != id && Lineage::are_relatives(id, other) {
+        if other != id && Descent::are_relatives(id, other) {
             catalog.clusters.extend(list(&folder_of(other))?.clusters);
         }
     }

@@ -6,7 +6,7 @@
 //! The last two start with the state of another cluster. This changes:
 //!
 //! - *Cluster id and incarnation.* Members of the old cluster and the new one reject each other. Clients recognize
-//!   the [`Lineage`] in the id.
+//!   the [`Descent`] in the id.
 //! - *Revisions.* They continue beyond the old ones ([`Bump`]). So a watcher that has seen
 //!   later revisions of the old cluster gets `Compacted`, and no condition on such a revision holds
 //!   by accident.
@@ -74,7 +74,7 @@ use std::{
 };
 
 use bytesize::ByteSize;
-use common::{protocol::Lineage, types::FeatureLevel};
+use common::{protocol::Descent, types::FeatureLevel};
 use raftnoded_base::{
     engine::{Batch, Engine, Memory},
     limits::MIN_OVERSHOOT,
@@ -206,7 +206,7 @@ impl<'a> Plan<'a> {
     ) -> Result<Self, Failure> {
         let index = bump.beyond(saved)?;
         let header = Header {
-            cluster_id: Lineage::descendant(parent, index),
+            cluster_id: Descent::descendant(parent, index),
             layout: LAYOUT_VERSION,
             applied: Some(Position {
                 term: saved.map_or(1, |saved| saved.term),

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use common::{
     Error,
-    protocol::{Command, Inventory, InventoryItem, Lineage, SetInventory},
+    protocol::{Command, Descent, Inventory, InventoryItem, SetInventory},
     types::{BackupFile, RestorablePeriod, Schedule},
 };
 use raftnoded_state::state_machine;
@@ -48,7 +48,7 @@ impl Records {
         };
 
         // The backups from before a restore are in the folder of the old cluster.
-        let is_own = |file: &BackupFile| file.revision > Lineage::restored_at(replica.cluster_id);
+        let is_own = |file: &BackupFile| file.revision > Descent::restored_at(replica.cluster_id);
         let last = schedule.last.as_ref().map(|last| last.file.clone());
         let last = last.filter(is_own);
 

@@ -1,7 +1,7 @@
 //! Generates storages with several clusters, restores, gaps and damage. What their catalog lists must be what a restore
 //! gives.
 
-use common::protocol::Lineage;
+use common::protocol::Descent;
 use rand::seq::IndexedRandom;
 
 use super::*;
@@ -141,7 +141,7 @@ fn what_is_listed_is_what_a_restore_gives() {
             Arc::new(TempDir::new().unwrap()),
             &mut StdRng::seed_from_u64(seed),
         );
-        let clusters = [CLUSTER, Lineage::descendant(CLUSTER, 20), CLUSTER + 1];
+        let clusters = [CLUSTER, Descent::descendant(CLUSTER, 20), CLUSTER + 1];
         let count = random.random_range(1..=clusters.len());
         let written = Vec::from_iter(clusters[..count].iter().map(|id| write(*id, &root, random)));
 
