@@ -269,9 +269,9 @@ async fn verify(path: &Path, invocation: &Invocation) -> Result<(), Failure> {
     let (header, summary) = verified?
         .map_err(|error| Failure::new(Exit::ERROR, error.code(), format!("{name}: {error}")))?;
 
-    let (index, term) = header
-        .applied
-        .map_or((0, 0), |last| (last.index, last.term));
+    let (index, term) = header.applied.map_or((0, 0), |last| {
+        (last.index, common::protocol::term_number(last.term))
+    });
     let record = Record::new()
         .field("cluster_id", format!("{:032x}", header.cluster_id))
         .title("cluster")

@@ -173,21 +173,17 @@ fn entries() -> Vec<Entry> {
 
 #[test]
 fn append() {
-    let append = |entries: Vec<Entry>, origin| Append {
-        origin,
+    let append = |entries: Vec<Entry>| Append {
         request: AppendEntriesRequest {
-            vote: Vote::new(3, 1),
+            vote: Vote::new(3.into(), 1),
             prev_log_id: Some(log_id(2, 11)),
             entries,
             leader_commit: Some(log_id(2, 10)),
         },
     };
-    let samples = [
-        append(entries(), None),
-        append(Vec::new(), None),
-        append(entries(), Some(7)),
-    ];
-    let samples = samples.map(|it| bytes_of(&it));
+    let [full, empty] = [entries(), Vec::new()].map(|entries| bytes_of(&append(entries)));
+    let of_0_6 = [&full[..], &7u64.to_le_bytes()].concat();
+    let samples = [full, empty, of_0_6];
     target("append").samples(samples).run(|bytes| {
         let Append { request, .. } = message(bytes)?;
         Ok(format!("{} entries", request.entries.len()))
@@ -254,7 +250,7 @@ fn channel() {
 }
 
 fn vote() -> codec::WireVote {
-    Vote::new(3, 1).into()
+    Vote::new(3.into(), 1).into()
 }
 
 /// Memberships and votes, as they are stored.
@@ -263,11 +259,12 @@ fn kept() {
     let members = AppliedMembers {
         membership: StoredMembership::new(Some(log_id(2, 11)), membership()),
         highest_id: 9,
+        ..AppliedMembers::default()
     };
     let samples = [
         (0, codec::encode_applied_members(&members)),
         (1, codec::encode_membership(&membership())),
-        (2, codec::encode_vote(Vote::new(3, 1))),
+        (2, codec::encode_vote(Vote::new(3.into(), 1))),
     ];
     let samples = samples.map(|(kind, bytes)| [&[kind][..], &bytes].concat());
     target("kept").samples(samples).run(|bytes| {

@@ -40,6 +40,7 @@
 //!   is never reused.
 //! - A member votes only after it has caught up ([`membership`]).
 //! - The log has only entries that every member can apply ([`membership::upgrade`]).
+//! - No two leaders share a [term](types::term), and no channel crosses a [fork](peer::forks).
 //! - A member whose data differs from that of a majority stops ([`integrity::comparison`]).
 //!
 //! # Caveats

@@ -362,7 +362,7 @@ impl Node {
     }
 
     /// Returns the failure that tells the operator why this member must not take part. A removal, a lost entry, and
-    /// differing or outdated data are also noted in the identity file, so that no later start forgets them.
+    /// differing data are also noted in the identity file, so that no later start forgets them.
     pub(super) fn stopped_by(&mut self, reason: StopReason) -> Failure {
         let path = self.directory.path().display().to_string();
         let membership = self.identity.membership.clone().unwrap_or_default();
@@ -389,22 +389,11 @@ impl Node {
             StopReason::Differs => {
                 self.note(|membership| membership.differs = true);
                 let message = format!(
-                    "member {id} holds other data than the majority of its cluster, for example because \
-                     disks were rolled back. {path} may have the only copy of some writes. The member \
-                     must not come back under its old id, so"
+                    "member {id} holds other data than its cluster, for example because disks were put back to an earlier \
+                     time. {path} may have the only copy of some writes: `raftnoded extract` prints them. The member must \
+                     not come back under its old id, so"
                 );
-                Failure::replace_member(message).followed_by(WITHOUT_LEADER)
-            }
-
-            StopReason::Outdated { witness } => {
-                self.note(|membership| membership.differs = true);
-                let message = format!(
-                    "member {id} leads, but member {witness} shows that the members have changed since. So {path} is \
-                     from an earlier time, for example from an old image of the machine. It may have the only copy \
-                     of the writes since this start: `raftnoded extract` prints them. The member must not come back \
-                     under its old id, so"
-                );
-                let going_back = "If you want the whole cluster back at that time, stop all members, and run it here";
+                let going_back = "If you want the whole cluster to have its data, stop all members, and run it here";
                 Failure::replace_member(message)
                     .followed_by(WITHOUT_LEADER)
                     .followed_by(going_back)
@@ -477,7 +466,7 @@ impl Node {
             membership.map_or(0, |membership| membership.node_id),
             path.display(),
             entry.index,
-            entry.term,
+            common::protocol::term_number(entry.term),
             says(by)
         );
         Failure::replace_member(message).followed_by(WITHOUT_LEADER)

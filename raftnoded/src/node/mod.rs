@@ -265,7 +265,7 @@ async fn observe(consensus: Arc<Consensus>, ready: watch::Sender<bool>) {
             ready.send_if_modified(|ready| !std::mem::replace(ready, true));
         }
 
-        let (term, index) = (view.term, view.last_log);
+        let (term, index) = (common::protocol::term_number(view.term), view.last_log);
         if (view.leader, term) != logged {
             match view.leader {
                 Some(leader) => tracing::info!(leader, term, index, "leader elected"),

@@ -49,7 +49,11 @@ pub(crate) fn status(words: &str) {
 /// Describes role, term and problems of a member.
 pub(crate) fn describe(consensus: &Consensus) -> String {
     let view = consensus.view();
-    let mut words = format!("{}, term {}", view.role.as_str(), view.term);
+    let mut words = format!(
+        "{}, term {}",
+        view.role.as_str(),
+        common::protocol::term_number(view.term)
+    );
     match view.leader {
         Some(id) if id == consensus.node_id() => {}
         Some(id) => words.push_str(&format!(", leader {id}")),

@@ -6,7 +6,10 @@ use raftnoded_state::state_machine::Position;
 /// Describes a log entry.
 pub(super) fn place(position: Option<Position>) -> String {
     match position {
-        Some(Position { index, term }) => format!("index {index}, term {term}"),
+        Some(Position { index, term }) => format!(
+            "index {index}, term {}",
+            common::protocol::term_number(term)
+        ),
         None => "none".to_owned(),
     }
 }

@@ -91,7 +91,7 @@ fn an_old_image_stops(access: Access) {
 
         assert_eq!(cluster.member(0).exited().await.code(), Some(3));
         let stderr = cluster.members()[0].stderr();
-        assert!(stderr.contains("is from an earlier time"), "{stderr}");
+        assert!(stderr.contains("put back to an earlier time"), "{stderr}");
         assert_eq!(cluster.member(0).refused().await.0, Some(3));
         assert!(!cluster.members()[0].stderr().contains("raftnoded restore"));
         put(&operator(&cluster).await, "default", "last").await;

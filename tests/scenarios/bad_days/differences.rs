@@ -229,16 +229,12 @@ async fn no_snapshot_overwrites_a_member_that_missed_a_rollback() {
     (0..2).for_each(|it| _ = cluster.member(it).kill());
     (0..2).for_each(|it| cluster.member(it).start());
 
-    // The leader alone cannot stop it, and offers a snapshot.
+    // The leader alone cannot stop it.
     let follower = cluster.follower().await;
     cluster.member(follower).kill();
     cluster.member(2).start();
-    wait_for("the refusal", async || {
-        let refusals = cluster.members()[2].events("snapshot not installed");
-        let mut texts = refusals.iter().map(ToString::to_string);
-        texts.find(|it| it.contains("keeps its files"))
-    })
-    .await;
+    await_problem(&cluster, "n3 differs, and no majority").await;
+    sleep(Duration::from_secs(5)).await;
     cluster.member(follower).start();
     await_verdict(&mut cluster, 2).await;
     assert!(fs::read(&path).expect("file") == before);
@@ -251,8 +247,6 @@ async fn a_member_that_runs_through_a_rollback_stops() {
     cluster.settled().await;
     write_after_an_image(&mut cluster).await;
     cluster.settled().await;
-    // The checks after its start end.
-    sleep(Duration::from_secs(5)).await;
     let term = cluster.status(2).await.expect("status").term;
     cluster.member(2).pause();
     roll_back(&mut cluster).await;
@@ -297,43 +291,76 @@ async fn a_member_that_meets_a_second_leader_of_its_term_stops() {
     cluster.settled().await;
     write_after_an_image(&mut cluster).await;
     cluster.settled().await;
-    // The checks after its start end.
-    sleep(Duration::from_secs(5)).await;
     elect_a_second_leader(&mut cluster).await;
     await_verdict(&mut cluster, 2).await;
 }
 
 simulated!(a_member_that_meets_a_second_leader_of_its_term_stops);
 
-async fn a_member_whose_log_agrees_with_a_second_leader_ends_the_term() {
-    // The third member is a voter, or a learner.
-    for voters in [3, 2] {
-        let mut cluster = Cluster::start_many(voters, &FAST_ELECTIONS).await;
-        if voters == 2 {
-            let peer = cluster.members()[0].peer().to_owned();
-            cluster.add(&[&["--join", &peer, "--learner"], &FAST_ELECTIONS[..]].concat());
-            cluster.start_all();
-            await_leader(&cluster, 2).await;
-        }
-        cluster.settled().await;
-        take_images(&mut cluster);
-        // The third member starts late, so that it does not lead. Without a write, each leader adds the same entry.
-        roll_back(&mut cluster).await;
-        cluster.start_all();
-        cluster.settled().await;
-        let term = elect_a_second_leader(&mut cluster).await;
-        wait_for("it follows the leader of a later term", async || {
-            let status = cluster.status(2).await?;
-            status.leader.filter(|_| status.term > term)
-        })
-        .await;
-        put(&cluster, RIGHT).await;
-        cluster.settled().await;
-        assert_eq!(cluster.replica(2, "default").await[&b"z"[..]], RIGHT);
-    }
+async fn a_learner_that_missed_a_rollback_stops() {
+    let mut cluster = Cluster::start_many(2, &FAST_ELECTIONS).await;
+    let peer = cluster.members()[0].peer().to_owned();
+    cluster.add(&[&["--join", &peer, "--learner"], &FAST_ELECTIONS[..]].concat());
+    cluster.start_all();
+    await_leader(&cluster, 2).await;
+    cluster.settled().await;
+
+    // Only the leader calls it, and that is no majority.
+    roll_back_a_majority(&mut cluster).await;
+    cluster.member(2).start();
+    assert_eq!(cluster.member(2).exited().await.code(), Some(3));
 }
 
-simulated!(a_member_whose_log_agrees_with_a_second_leader_ends_the_term);
+simulated!(a_learner_that_missed_a_rollback_stops);
+
+async fn a_newcomer_from_an_abandoned_history_overwrites_nobody() {
+    let settings = [&["--log-retain", "0"], &FAST_ELECTIONS[..]].concat();
+    let mut cluster = Cluster::start(&settings).await;
+    cluster.settled().await;
+
+    // The abandoned history gets many terms, and the third member has it only from a snapshot.
+    take_images(&mut cluster);
+    cluster.start_all();
+    for _ in 0..9 {
+        let client = cluster.client().await;
+        let transfer = client.transfer_leader(TransferLeaderRequest { to: None });
+        transfer.await.expect("transfer");
+    }
+    put(&cluster, WRONG).await;
+    cluster.settled().await;
+    for index in 0..3 {
+        purge_log(&cluster, index).await;
+    }
+    cluster.member(2).kill();
+    cluster.member(2).wipe();
+    cluster.allow_rejoin(2);
+    cluster.member(2).start();
+    wait_for("the newcomer votes", async || {
+        let status = cluster.status(2).await?;
+        let mut members = status.members.iter();
+        members
+            .any(|member| member.id == 4 && member.voter)
+            .then_some(())
+    })
+    .await;
+    cluster.settled().await;
+    cluster.member(2).kill();
+
+    roll_back(&mut cluster).await;
+    put(&cluster, RIGHT).await;
+    sleep(Duration::from_secs(3)).await;
+    cluster.kill_all();
+
+    // It has the highest term, and runs first.
+    cluster.member(2).start();
+    sleep(Duration::from_secs(2)).await;
+    cluster.start_all();
+    assert_eq!(cluster.member(2).exited().await.code(), Some(3));
+    let kept = cluster.client().await.namespace("default").get("z").await;
+    assert_eq!(kept.expect("get").expect("key").value, RIGHT);
+}
+
+simulated!(a_newcomer_from_an_abandoned_history_overwrites_nobody);
 
 async fn a_repair_keeps_a_log_that_the_others_contradict() {
     let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
@@ -363,7 +390,7 @@ async fn a_repair_keeps_a_damaged_log_that_is_ahead_of_the_leader() {
     cluster.member(2).kill();
     damage_entry(cluster.members()[2].data(), WRONG);
 
-    // The others have no entry at the lost indexes. Only their leader knows that they do not just lag.
+    // The others have no entry at the lost indexes.
     roll_back(&mut cluster).await;
     let member = cluster.member(2);
     member.start();
@@ -427,12 +454,12 @@ async fn a_rollback_needs_a_majority_to_stop_a_member() {
 
 simulated!(a_rollback_needs_a_majority_to_stop_a_member);
 
-async fn a_leader_whose_log_is_in_dispute_overwrites_nobody() {
+async fn a_member_that_has_forked_gets_no_vote() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster.settled().await;
     take_images(&mut cluster);
 
-    // Both histories have the same term, so their entries look equal. That of the third member is longer.
+    // Both histories have terms with the same number. That of the third member is longer.
     roll_back(&mut cluster).await;
     cluster.start_all();
     for _ in 0..5 {
@@ -454,11 +481,8 @@ async fn a_leader_whose_log_is_in_dispute_overwrites_nobody() {
         cluster.member(index).start();
     }
     await_problem(&cluster, "the data of n1, n3 differs, and no majority").await;
-    wait_for("the third member wins an election", async || {
-        let status = cluster.status(2).await?;
-        (status.leader == Some(status.id) && status.term > term).then_some(())
-    })
-    .await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(cluster.status(0).await.expect("status").leader, None);
 
     cluster.member(1).start();
     await_verdict(&mut cluster, 2).await;
@@ -466,7 +490,7 @@ async fn a_leader_whose_log_is_in_dispute_overwrites_nobody() {
     assert_eq!(cluster.replica(0, "default").await[&b"z"[..]], RIGHT);
 }
 
-simulated!(a_leader_whose_log_is_in_dispute_overwrites_nobody);
+simulated!(a_member_that_has_forked_gets_no_vote);
 
 async fn one_wrong_record_in_a_later_part_is_found_under_steady_writes() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;

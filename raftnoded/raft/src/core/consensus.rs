@@ -29,7 +29,7 @@ use std::{
 
 use common::{
     Error,
-    protocol::Witness,
+    protocol::{Lineage, Witness, term_number},
     types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
 };
 use openraft::{
@@ -50,6 +50,7 @@ use super::{batching::Batcher, reads::ReadIndex, settings::Settings, term_proof:
 use crate::{
     peer::{
         date::Date,
+        forks::Forks,
         leadership::{ElectionTotals, Leadership, quorum_age},
         network::{Context, Factory},
         standby::{Standby, keep_standby_connections},
@@ -65,11 +66,12 @@ use crate::{
     },
     timing::{Timeouts, Timing, stretch},
     types::{
-        AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig,
+        AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig, Vote,
         blocking::run_blocking,
         errors::{ReadError, StopReason, StopSender},
         majority::is_majority,
         server_metrics::ServerMetrics,
+        term,
     },
 };
 
@@ -77,6 +79,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct View {
     pub role: Role,
+    /// The term, with its random bits. Users see only its [number](term_number).
     pub term: u64,
     /// The leader of that term, if this member hears it.
     pub leader: Option<u64>,
@@ -108,6 +111,7 @@ pub struct Consensus {
     clock: Clock,
     date: Date,
     peers: Peers,
+    forks: Arc<Forks>,
     timing: Arc<Timing>,
     leadership: Arc<Leadership>,
     /// The feature level of the state when it was last read. It never falls.
@@ -133,6 +137,7 @@ impl Consensus {
         log.report_to(Arc::clone(&timing));
         let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
         let stop = watch::Sender::new(None);
+        let forks = Arc::new(Forks::new(id, Arc::clone(&progress)));
 
         // Collect what the clients for other members share.
         let context = Arc::new(Context {
@@ -146,6 +151,7 @@ impl Consensus {
             progress: Arc::clone(&progress),
             engine: machine.engine(),
             log: log.clone(),
+            forks: Arc::clone(&forks),
             stop: stop.clone(),
             snapshot_slot: Semaphore::new(1),
         });
@@ -161,6 +167,7 @@ impl Consensus {
 
         // Start openraft. It reads its timeouts only once, so `stretch` makes the timers of its tasks follow `timing`.
         let raft = Raft::new(id.node, config, factory, log.clone(), machine);
+        let raft = term::scope(Arc::clone(&engine), raft);
         let raft = stretch::scope(Arc::clone(&timing), raft).await;
         let raft = raft.map_err(start_failure)?;
 
@@ -205,6 +212,7 @@ impl Consensus {
             clock,
             date,
             peers,
+            forks,
             timing,
             leadership,
             hub,
@@ -258,10 +266,52 @@ impl Consensus {
         is_change.then(|| next.iter().copied().collect())
     }
 
-    /// Returns the index of the last membership in the log.
-    pub(crate) fn membership_index(&self) -> Option<u64> {
+    /// Returns whether the latest membership has this very node.
+    pub(crate) fn lists(&self, member: MemberId) -> bool {
         let latest = self.server_state().membership_config;
-        latest.log_id().map(|id| id.index())
+        latest
+            .get_node(&member.node)
+            .is_some_and(|info| info.incarnation == member.incarnation)
+    }
+
+    /// Returns the history that this member has applied.
+    pub fn lineage(&self) -> Lineage {
+        self.forks.own_side().lineage
+    }
+
+    /// Returns whether a `leader` has another history than this member, and notes that. It has entries with these `ids`.
+    pub(crate) fn is_contradicted_by(
+        &self,
+        leader: Vote,
+        ids: impl Iterator<Item = LogId>,
+    ) -> bool {
+        // An only voter takes part in each election. So it is an old image if somebody else has won one without it.
+        let latest = || self.server_state().membership_config;
+        let is_later = self
+            .log
+            .vote()
+            .is_some_and(|own| own.leader_id.term.0 < leader.leader_id.term.0);
+        let is_bypassed = is_later && latest().voter_ids().eq([self.node_id()]);
+
+        let Some(index) = self
+            .log
+            .contradiction(leader, ids)
+            .or(is_bypassed.then(|| self.applied()))
+        else {
+            return false;
+        };
+        let node = leader.leader_id.voted_for;
+        let incarnation = latest().get_node(&node).map_or(0, |info| info.incarnation);
+        self.forks.note(
+            MemberId {
+                node,
+                incarnation,
+                ..self.id()
+            },
+            index,
+            None,
+        );
+        true
     }
 
     /// Returns the highest member id in the log, even if that member is removed or not committed yet.
@@ -283,7 +333,7 @@ impl Consensus {
                 ServerState::Learner => Role::Learner,
                 _ => Role::Follower,
             },
-            term: metrics.current_term,
+            term: metrics.current_term.0,
             // Another task tracks the leader, and may still have that of the previous term. Then report none.
             leader: self
                 .leadership
@@ -305,7 +355,11 @@ impl Consensus {
 
     /// Returns the latest elections that this member noticed, oldest first.
     pub fn elections(&self) -> Vec<Election> {
-        self.leadership.latest_elections()
+        let mut elections = self.leadership.latest_elections();
+        for election in &mut elections {
+            election.term = term_number(election.term);
+        }
+        elections
     }
 
     /// Returns how long each batch of log entries took to apply.
@@ -358,7 +412,7 @@ impl Consensus {
 
     /// Returns the current term.
     pub fn term(&self) -> u64 {
-        self.raft.metrics().borrow_watched().current_term
+        self.raft.metrics().borrow_watched().current_term.0
     }
 
     /// Returns the highest index that reads are certain to show.
@@ -510,7 +564,7 @@ impl Consensus {
         Some(Witness {
             cluster: self.id().cluster,
             id: self.node_id(),
-            term: self.log.vote()?.leader_id.term,
+            term: self.log.vote()?.leader_id.term.0,
         })
     }
 
@@ -528,7 +582,7 @@ impl Consensus {
         // openraft without a round. This proof does not rely on openraft's leader lease.
         let witnesses = [self.node_id(), follower.id];
         if let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
-            && committed.committed_leader_id().term == follower.term
+            && committed.committed_leader_id().term.0 == follower.term
             && is_majority(&self.server_state().membership_config, &witnesses)
         {
             return Ok(committed.index());
@@ -728,6 +782,10 @@ impl Consensus {
         &self.peers
     }
 
+    pub fn forks(&self) -> &Forks {
+        &self.forks
+    }
+
     pub(crate) fn timing(&self) -> &Arc<Timing> {
         &self.timing
     }
@@ -757,9 +815,9 @@ fn start_failure(error: impl std::fmt::Display) -> Failure {
 
 /// Waits until the metrics of openraft show the stored state. Until its task has run, they name term 0 and no members.
 async fn wait_for_metrics(raft: &RaftHandle, log: &LogStore) {
-    let term = log.vote().map_or(0, |vote| vote.leader_id.term);
+    let term = log.vote().map_or(0, |vote| vote.leader_id.term.0);
     let mut metrics = raft.metrics();
-    while metrics.borrow_and_update().current_term < term {
+    while metrics.borrow_and_update().current_term.0 < term {
         // A fault is reported by `Consensus::stopped`.
         if metrics.changed().await.is_err() {
             return;

@@ -58,8 +58,10 @@ impl Contact {
         let has_taken_over = || {
             let metrics = self.consensus.raft().metrics();
             let metrics = metrics.borrow_watched();
-            metrics.last_applied.map(|id| id.committed_leader_id().term)
-                == Some(metrics.current_term)
+            metrics
+                .last_applied
+                .map(|id| id.committed_leader_id().term.0)
+                == Some(metrics.current_term.0)
         };
         if self.consensus.leads() && has_taken_over() {
             self.since_quorum()

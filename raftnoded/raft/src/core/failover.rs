@@ -29,6 +29,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use common::protocol::term_number;
 use futures::StreamExt;
 use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderRequest};
 use tokio::{sync::watch, time::Instant};
@@ -147,7 +148,7 @@ impl Failover {
             self.consensus
                 .leadership()
                 .process_ended(LeaderTerm::from(&vote));
-            let term = vote.leader_id().term;
+            let term = term_number(vote.leader_id().term.0);
             tracing::warn!(leader, proof, term, "the leader's process is gone");
             self.run_for_leader(leader, &vote).await;
         }
@@ -335,7 +336,10 @@ impl Failover {
             let wake_at = if Instant::now() < own_turn {
                 own_turn
             } else {
-                tracing::debug!(term = vote.leader_id().term, "running for leader");
+                tracing::debug!(
+                    term = term_number(vote.leader_id().term.0),
+                    "running for leader"
+                );
                 let pre_vote = true;
                 if raft.trigger().elect(pre_vote).await.is_err() {
                     return;
@@ -366,7 +370,7 @@ impl Failover {
 fn is_settled(own_id: u64, old: &Vote, now: &Vote, committed: Option<LogId>) -> bool {
     let follows_another = now != old && now.is_committed() && now.leader_id().voted_for != own_id;
     let has_later_commit =
-        committed.is_some_and(|id| id.committed_leader_id().term > old.leader_id().term);
+        committed.is_some_and(|id| id.committed_leader_id().term.0 > old.leader_id().term.0);
     follows_another || has_later_commit
 }
 
@@ -377,9 +381,9 @@ mod tests {
 
     #[test]
     fn the_winner_runs_until_it_has_committed_an_entry() {
-        let old = Vote::new_committed(2, 3);
-        let won = Vote::new_committed(3, 1);
-        let deposed = Vote::new(4, 2);
+        let old = Vote::new_committed(2.into(), 3);
+        let won = Vote::new_committed(3.into(), 1);
+        let deposed = Vote::new(4.into(), 2);
         let before = Some(log_id(2, 7));
         let after = Some(log_id(3, 8));
         for now in [old, won, deposed] {

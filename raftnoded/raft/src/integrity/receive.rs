@@ -15,6 +15,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use bytesize::ByteSize;
 use common::{
+    protocol::{Lineage, Relation},
     transport::Connection,
     types::{Problem, ProblemCode, TransferDirection},
 };
@@ -23,7 +24,7 @@ use openraft::storage::Snapshot;
 use parking_lot::Mutex;
 use raftnoded_base::process::disk::is_disk_full;
 
-use super::comparison::entry::LogCheck;
+use super::repair::OwnLog;
 use crate::{
     core::consensus::Consensus,
     peer::{
@@ -80,6 +81,10 @@ enum Failure {
     NoMemory(String),
     #[error("its log contradicts that of the others, so it keeps its files")]
     Differs,
+    #[error(
+        "it has missed too many elections to tell whether it has the history of the leader; replace it"
+    )]
+    TooOld,
     #[error("the leader's snapshot is not installed: {0}")]
     Other(#[from] io::Error),
 }
@@ -89,7 +94,9 @@ impl Failure {
         match self {
             Self::NoSpace(_) => ProblemCode::SnapshotNoSpace,
             Self::NoMemory(_) => ProblemCode::SnapshotTooLarge,
-            Self::Connection(_) | Self::Differs | Self::Other(_) => ProblemCode::SnapshotRefused,
+            Self::Connection(_) | Self::Differs | Self::TooOld | Self::Other(_) => {
+                ProblemCode::SnapshotRefused
+            }
         }
     }
 }
@@ -119,15 +126,13 @@ impl Arrival {
 /// Checks and installs the snapshots of the leader.
 pub(crate) struct SnapshotReceiver {
     consensus: Arc<Consensus>,
-    log_check: Arc<LogCheck>,
     refusal: Mutex<Option<Refusal>>,
 }
 
 impl SnapshotReceiver {
-    pub(crate) fn new(consensus: &Arc<Consensus>, log_check: &Arc<LogCheck>) -> Arc<Self> {
+    pub(crate) fn new(consensus: &Arc<Consensus>) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
-            log_check: Arc::clone(log_check),
             refusal: Mutex::default(),
         })
     }
@@ -238,20 +243,17 @@ impl SnapshotReceiver {
             return Err(Failure::NoSpace(needed));
         }
 
-        if self.log_check.would_lose_writes(arrival.from).await {
-            return Err(Failure::Differs);
-        }
-
         let received = self.receive_chunks(arrival, connection).await?;
         let snapshot = Snapshot {
             meta: self.check(&received)?,
             snapshot: received.data,
         };
 
-        // Refuse a second leader of the same term, at which openraft would panic. This check comes last, because the vote
-        // may change during the transfer.
-        if let Some(second) = self.consensus.log().second_leader(arrival.vote) {
-            self.log_check.note_contradiction(second);
+        // This check comes last, because the log may change during the transfer.
+        if self
+            .consensus
+            .is_contradicted_by(arrival.vote, snapshot.meta.last_log_id.into_iter())
+        {
             return Err(Failure::Differs);
         }
 
@@ -302,7 +304,7 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Checks that a snapshot fits in memory and is of this cluster. Returns its description for openraft.
+    /// Checks that a snapshot fits in memory, and continues the history of this member. Returns its description for openraft.
     fn check(&self, Received { header, size, .. }: &Received) -> Result<SnapshotMeta, Failure> {
         let memory = self.consensus.free_space().memory();
         memory
@@ -314,9 +316,19 @@ impl SnapshotReceiver {
             return Err(io::Error::other("it is of another cluster").into());
         };
 
+        let members = decode_applied_members(membership)?;
+        let last = header.applied.map_or(0, |entry| entry.index);
+        let theirs = Lineage::new(header.cluster_id, Arc::unwrap_or_clone(members.terms), last);
+        if self.consensus.lineage().relate(&theirs) == Relation::Unknown {
+            return Err(Failure::TooOld);
+        }
+        if OwnLog::Sound(self.consensus.log().clone()).has_forked_from(&theirs) {
+            return Err(Failure::Differs);
+        }
+
         Ok(SnapshotMeta {
             last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
-            last_membership: decode_applied_members(membership)?.membership,
+            last_membership: members.membership,
         })
     }
 }

@@ -9,8 +9,8 @@ use common::transport::Peer;
 
 use crate::{
     core::{consensus::Consensus, keyring::Keyring},
-    membership::{neighbours::Neighbours, outdated::Outdated},
-    peer::protocol::{NodeState, Reply},
+    membership::neighbours::Neighbours,
+    peer::protocol::{NodeState, Reply, Side},
     types::{AppliedMembers, LogId, MemberId, StoredMembership, errors::StopReason, position},
 };
 
@@ -18,7 +18,6 @@ use crate::{
 pub(crate) struct Callers {
     consensus: Arc<Consensus>,
     keyring: Arc<Keyring>,
-    outdated: Arc<Outdated>,
     neighbours: Arc<Neighbours>,
 }
 
@@ -26,13 +25,11 @@ impl Callers {
     pub(crate) fn new(
         consensus: &Arc<Consensus>,
         keyring: &Arc<Keyring>,
-        outdated: &Arc<Outdated>,
         neighbours: &Arc<Neighbours>,
     ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
-            outdated: Arc::clone(outdated),
             neighbours: Arc::clone(neighbours),
         })
     }
@@ -42,6 +39,7 @@ impl Callers {
         let AppliedMembers {
             mut membership,
             highest_id,
+            ..
         } = self.consensus.applied_members();
         if membership.nodes().next().is_none() {
             // The first entry cannot be committed before another founder joins.
@@ -59,27 +57,23 @@ impl Callers {
         }
     }
 
-    /// Notes a caller that takes this member for one of its cluster. It may show that there is a second cluster, or a
-    /// later membership. Only an introduction has its `address`.
+    /// Notes a caller of another cluster, which takes this member for one of its own. Only an introduction has its `address`.
     pub(super) fn note(&self, from: MemberId, peer: Option<&Peer>, address: Option<String>) {
-        let is_certified = || {
-            let keys = self.consensus.keys().zip(peer);
-            keys.is_none_or(|(keys, peer)| peer.is_certified_by(keys.ca()))
-        };
-
-        if from.cluster != self.consensus.id().cluster {
-            if is_certified() {
-                self.neighbours.note_caller(from, address);
-            }
-        } else if self.other_holder_of(from).is_some() {
-            if is_certified() {
-                self.outdated.note_rival(from.node);
-            }
-        } else if peer.is_none_or(|peer| self.keyring.has_key_of(peer, from.node)) {
-            self.outdated.note_member(from, address);
-        } else if is_certified() {
-            self.outdated.note_claim(from.node);
+        let keys = self.consensus.keys().zip(peer);
+        let is_certified = || keys.is_none_or(|(keys, peer)| peer.is_certified_by(keys.ca()));
+        if from.cluster != self.consensus.id().cluster && is_certified() {
+            self.neighbours.note_caller(from, address);
         }
+    }
+
+    /// Returns the reply to a caller whose history has forked from that of this member.
+    pub(super) fn fork(&self, from: MemberId, peer: Option<&Peer>, side: Side) -> Option<Reply> {
+        let forks = self.consensus.forks();
+        let is_proven = peer.is_none_or(|peer| self.keyring.has_key_of(peer, from.node));
+        forks.compare(from, side, is_proven).then(|| Reply::Forked {
+            incarnation: self.consensus.id().incarnation,
+            side: forks.own_side(),
+        })
     }
 
     /// Returns the name of the member that has the id of a caller, if that is another node.
@@ -141,7 +135,7 @@ impl Callers {
     pub(super) fn check_lost_log(&self, leader: u64, term: u64, acknowledged: LogId) {
         let metrics = self.consensus.server_state();
         let acknowledged = position(acknowledged);
-        if term < metrics.vote.leader_id.term || self.consensus.log().holds(acknowledged) {
+        if term < metrics.vote.leader_id.term.0 || self.consensus.log().holds(acknowledged) {
             return;
         }
         let by = metrics.membership_config.get_node(&leader);

@@ -18,14 +18,13 @@ use std::{
     },
 };
 
-use common::transport::Connection;
+use common::{protocol::term_number, transport::Connection};
 use futures::{FutureExt, SinkExt, StreamExt, future::ready};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use raftnoded_state::state_machine::Position;
 
 use crate::{
     core::{consensus::Consensus, contact::Contact, failover::Failover},
-    integrity::comparison::entry::LogCheck,
     peer::{
         leadership::LeaderTerm,
         protocol::{ControlReply, ControlRequest},
@@ -42,7 +41,6 @@ pub(crate) struct Channels {
     consensus: Arc<Consensus>,
     contact: Arc<Contact>,
     failover: Arc<Failover>,
-    log_check: Arc<LogCheck>,
 }
 
 impl Channels {
@@ -50,13 +48,11 @@ impl Channels {
         consensus: &Arc<Consensus>,
         contact: &Arc<Contact>,
         failover: &Arc<Failover>,
-        log_check: &Arc<LogCheck>,
     ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             contact: Arc::clone(contact),
             failover: Arc::clone(failover),
-            log_check: Arc::clone(log_check),
         })
     }
 
@@ -68,16 +64,20 @@ impl Channels {
             return false;
         }
 
-        // One of the two logs is wrong. Keep this one as it is, while the comparison finds out which member differs.
-        if let Some(contradiction) = self.consensus.log().contradiction(append) {
-            self.log_check.note_contradiction(contradiction);
+        // One of the two logs is wrong. Keep this one as it is. The next greeting of the leader shows the fork.
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        if self
+            .consensus
+            .is_contradicted_by(request.vote, request.prev_log_id.into_iter().chain(entries))
+        {
             return false;
         }
 
         // Even a request whose entries do not fit tells how far the leader has committed.
         let committed = request.leader_commit.map(|id| id.index());
         if let Some(index) = committed {
-            self.contact.note_commit(request.vote.leader_id.term, index);
+            self.contact
+                .note_commit(request.vote.leader_id.term.0, index);
         }
 
         let entries = new_entries(request, self.consensus.log().last_index());
@@ -173,6 +173,17 @@ impl Channels {
                         by: own_name.to_owned(),
                     }
                 }
+                // The connection may be older than the fork.
+                ControlRequest::Vote { .. }
+                    if self
+                        .consensus
+                        .forks()
+                        .current()
+                        .keys()
+                        .any(|peer| peer.node == from) =>
+                {
+                    ControlReply::Failed
+                }
                 ControlRequest::Vote {
                     vote,
                     last,
@@ -206,7 +217,7 @@ impl Channels {
         transfer: bool,
         pre_vote: bool,
     ) -> ControlReply {
-        let term = vote.leader_id.term;
+        let term = vote.leader_id.term.0;
         let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote, last);
         bug!(
             CarelessVote,
@@ -221,7 +232,10 @@ impl Channels {
         // the pre-vote, and goes first.
         let is_rival = pre_vote
             && self.consensus.node_id() < from
-            && self.consensus.peers().pre_vote_crosses(from, term, last);
+            && self
+                .consensus
+                .peers()
+                .pre_vote_crosses(from, term_number(term), last);
 
         // openraft decides by the term, the log and the leader's lease. It stores a real vote before it replies.
         let response = if pre_vote {
@@ -274,8 +288,8 @@ impl Channels {
 /// openraft ignores the lease only for a candidate that names this vote, so a delayed handover cannot depose a later
 /// leader. The request has just a flag. But the candidate runs in the term after that leader's, and a term has one leader.
 fn handing_over(candidate: &Vote, own: Option<Vote>) -> Option<Vote> {
-    let term = candidate.leader_id.term.checked_sub(1)?;
-    own.filter(|own| own.committed && own.leader_id.term == term)
+    let number = |vote: &Vote| term_number(vote.leader_id.term.0);
+    own.filter(|own| own.committed && number(own) + 1 == number(candidate))
 }
 
 /// Returns the entries of a request after the end of the log. A new leader also sends entries that the
@@ -312,7 +326,7 @@ fn with_proven_commit(
     mut request: AppendEntriesRequest<TypeConfig>,
     last: Option<Position>,
 ) -> AppendEntriesRequest<TypeConfig> {
-    let lacks_entry_of_leader = last.is_none_or(|last| last.term < request.vote.leader_id.term);
+    let lacks_entry_of_leader = last.is_none_or(|last| last.term < request.vote.leader_id.term.0);
     if lacks_entry_of_leader {
         let last_sent = request.entries.last().map(|entry| entry.log_id);
         let last_proven = last_sent.or(request.prev_log_id);
@@ -329,7 +343,7 @@ mod tests {
     #[test]
     fn the_entries_of_a_request_must_follow_each_other() {
         let request = |previous: Option<u64>, indexes: &[u64]| AppendEntriesRequest {
-            vote: Vote::new_committed(1, 1),
+            vote: Vote::new_committed(1.into(), 1),
             prev_log_id: previous.map(|index| log_id(1, index)),
             entries: Vec::from_iter(indexes.iter().map(|index| Entry {
                 log_id: log_id(1, *index),
@@ -346,14 +360,14 @@ mod tests {
 
     #[test]
     fn a_handover_counts_only_for_the_leader_of_the_term_before() {
-        let leader = Vote::new_committed(4, 1);
-        let candidate = Vote::new(5, 2);
+        let leader = Vote::new_committed(4.into(), 1);
+        let candidate = Vote::new(5.into(), 2);
         assert_eq!(handing_over(&candidate, Some(leader)), Some(leader));
-        let others = [3, 5, 6].map(|term| Vote::new_committed(term, 3));
-        for own in others.into_iter().chain([Vote::new(4, 1)]) {
+        let others = [3, 5, 6].map(|term| Vote::new_committed(term.into(), 3));
+        for own in others.into_iter().chain([Vote::new(4.into(), 1)]) {
             assert_eq!(handing_over(&candidate, Some(own)), None, "{own}");
         }
         assert_eq!(handing_over(&candidate, None), None);
-        assert_eq!(handing_over(&Vote::new(0, 2), Some(leader)), None);
+        assert_eq!(handing_over(&Vote::new(0.into(), 2), Some(leader)), None);
     }
 }

@@ -27,15 +27,15 @@ use super::{
         compaction::Compactor, monitor::Monitor, reclaim::Reclaimer, voters::VoterSpace,
     },
     integrity::{
-        comparison::{entry::LogCheck, scan::Scanner, verdicts::Verdicts},
+        comparison::{forks, scan::Scanner, verdicts::Verdicts},
         erase::{Eraser, SetAside},
         receive::SnapshotReceiver,
         repair::{donor::Donor, files::FileCheck},
     },
     membership::{
         changes::Changes, handover::Handover, introductions::Introductions, lookout::Lookout,
-        neighbours::Neighbours, notifier::Notifier, outdated::Outdated, placement::Placement,
-        predecessor::Predecessor, proposals::Proposals, requests::Requests, upgrade::Upgrade,
+        neighbours::Neighbours, notifier::Notifier, placement::Placement, predecessor::Predecessor,
+        proposals::Proposals, requests::Requests, upgrade::Upgrade,
     },
     peer::protocol::{Answer, Question, Standing},
     space::free::FreeSpace,
@@ -62,7 +62,6 @@ pub struct RaftMember {
     requests: Arc<Requests>,
     lookout: Arc<Lookout>,
     introductions: Arc<Introductions>,
-    outdated: Arc<Outdated>,
     predecessor: Arc<Predecessor>,
     neighbours: Arc<Neighbours>,
     upgrade: Arc<Upgrade>,
@@ -74,7 +73,6 @@ pub struct RaftMember {
     eraser: Arc<Eraser>,
     file_check: Arc<FileCheck>,
     verdicts: Arc<Verdicts>,
-    log_check: Arc<LogCheck>,
     scanner: Arc<Scanner>,
     donor: Arc<Donor>,
     receiver: Arc<SnapshotReceiver>,
@@ -101,7 +99,7 @@ impl RaftMember {
             member.spawn_essential_tasks();
             member.neighbours.check_before_start().await;
             member.introductions.collect_before_start().await;
-            if member.log_check.check_before_start().await {
+            if !member.consensus.is_stop_requested() {
                 server.set_phase(Phase::Member(Arc::clone(&member)));
             }
             Ok(member)
@@ -122,8 +120,7 @@ impl RaftMember {
         let requests = Requests::new(&consensus, &keyring, &notifier, &changes);
         let placement = Placement::new(&consensus, &replication, &handover);
         let introductions = Introductions::new(&consensus, &keyring);
-        let outdated = Outdated::new(&consensus, &keyring, &replication);
-        let lookout = Lookout::new(&consensus, &keyring, &contact, &requests, &outdated);
+        let lookout = Lookout::new(&consensus, &keyring, &contact, &requests);
         let predecessor = Predecessor::new(&consensus, server.node().replaces);
         let neighbours = Neighbours::new(&consensus, &predecessor);
         let upgrade = Upgrade::new(&consensus, &changes, required);
@@ -137,13 +134,12 @@ impl RaftMember {
         let eraser = Eraser::new(&consensus, &replication, &proposals, &compactor);
         let file_check = FileCheck::new(&consensus, &eraser, &handover);
         let verdicts = Verdicts::new(&consensus);
-        let log_check = LogCheck::new(&consensus, &verdicts);
         let scanner = Scanner::new(&consensus, &contact, &file_check, &verdicts);
-        let donor = Donor::new(&consensus, &verdicts, &log_check, &scanner);
-        let receiver = SnapshotReceiver::new(&consensus, &log_check);
+        let donor = Donor::new(&consensus, &verdicts, &scanner);
+        let receiver = SnapshotReceiver::new(&consensus);
 
-        let callers = Callers::new(&consensus, &keyring, &outdated, &neighbours);
-        let channels = Channels::new(&consensus, &contact, &failover, &log_check);
+        let callers = Callers::new(&consensus, &keyring, &neighbours);
+        let channels = Channels::new(&consensus, &contact, &failover);
         Self {
             consensus,
             keyring,
@@ -157,7 +153,6 @@ impl RaftMember {
             requests,
             lookout,
             introductions,
-            outdated,
             predecessor,
             neighbours,
             upgrade,
@@ -169,7 +164,6 @@ impl RaftMember {
             eraser,
             file_check,
             verdicts,
-            log_check,
             scanner,
             donor,
             receiver,
@@ -195,7 +189,6 @@ impl RaftMember {
             self.changes.clone().reconcile_membership(),
         );
         essential("introductions", self.introductions.clone().run());
-        essential("later memberships", self.outdated.clone().watch());
         essential(
             "the place of the leader",
             self.placement.clone().watch_distance(),
@@ -206,7 +199,10 @@ impl RaftMember {
     /// Spawns the tasks that restart after a panic, and end with their handles.
     pub fn spawn_background_tasks(&self, set_aside: SetAside) -> Vec<AbortOnDropHandle<()>> {
         let erase = move |eraser: Arc<Eraser>| eraser.erase_regularly(set_aside.clone());
+        let consensus = Arc::clone(&self.consensus);
+        let settle = move |verdicts| forks::settle_forks(Arc::clone(&consensus), verdicts);
         vec![
+            restarting("settling forks", &self.verdicts, settle),
             restarting("sweeping replies", &self.eraser, Eraser::sweep_regularly),
             restarting("erasing values", &self.eraser, erase),
             restarting(
@@ -224,7 +220,6 @@ impl RaftMember {
                 &self.reclaimer,
                 Reclaimer::reclaim_regularly,
             ),
-            restarting("comparing logs", &self.log_check, LogCheck::check_entries),
             restarting("comparing data", &self.scanner, Scanner::scan_regularly),
             restarting(
                 "reporting differences",
@@ -244,7 +239,7 @@ impl RaftMember {
         problems.extend(self.consensus.date().problem());
         problems.extend(self.upgrade.problem());
         problems.extend(self.neighbours.problem());
-        problems.extend(self.outdated.problem());
+        problems.extend(forks::problem(&self.consensus));
         problems.extend(self.consensus.log().problem());
         problems.extend(self.verdicts.problem());
         problems.extend(self.scanner.problem());
@@ -275,7 +270,8 @@ impl RaftMember {
     /// Answers another member that compares itself with this one.
     async fn answer_question(&self, question: Question) -> Answer {
         let answer = match question {
-            Question::Entry(mark) => self.log_check.answer_entry(mark).await,
+            Question::Side => Ok(Answer::Side(self.consensus.forks().own_side())),
+            Question::Entry(_) => Ok(Answer::Purged),
             Question::Digest { index, start } => self.scanner.answer_digest(index, start).await,
             Question::Disputes => Ok(Answer::Disputes(!self.verdicts.disputing().is_empty())),
         };
@@ -344,10 +340,6 @@ impl RaftMember {
 
     pub fn verdicts(&self) -> &Verdicts {
         &self.verdicts
-    }
-
-    pub fn log_check(&self) -> &LogCheck {
-        &self.log_check
     }
 
     pub fn scanner(&self) -> &Scanner {

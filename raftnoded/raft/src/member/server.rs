@@ -32,10 +32,7 @@ use tokio::{
 use super::RaftMember;
 use crate::{
     integrity::repair::OwnLog,
-    membership::{
-        succession,
-        upgrade::{self, nodes::RequiredLevel},
-    },
+    membership::upgrade::{self, nodes::RequiredLevel},
     peer::protocol::{self, Channel, Hello, JoinGrant, NodeInfo, NodeState, Reply, Request},
     types::{MemberId, errors::StopReason},
 };
@@ -216,7 +213,31 @@ impl PeerServer {
         drop(pending_login);
 
         let may_be_outdated = hello.may_be_outdated();
-        let reply = match (hello.request, self.phase()) {
+        let phase = self.phase();
+
+        // A greeting opens a channel, unless it shows a fork.
+        let request = match (hello.request, &phase) {
+            (
+                Request::Greet {
+                    from,
+                    to,
+                    channel,
+                    side,
+                },
+                Phase::Member(own),
+            ) => {
+                if let Some(reply) =
+                    own.callers
+                        .fork(from, connection.get_ref().peer().as_ref(), side)
+                {
+                    return connection.send(reply).await;
+                }
+                Request::Open { from, to, channel }
+            }
+            (request, _) => request,
+        };
+
+        let reply = match (request, phase) {
             // These requests are answered in every phase.
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
             (Request::Level(request), _) => {
@@ -323,9 +344,6 @@ impl PeerServer {
                 own.callers.note(from, peer.as_ref(), Some(peer_address));
                 Reply::Done
             }
-            (Request::Succeeds(theirs), Phase::Member(own)) => {
-                succession::answer(&own.consensus, theirs).await
-            }
             (Request::Join(request), Phase::Member(own)) => own.requests.join(&request).await,
             (Request::UpdateAddresses(update), Phase::Member(own)) => {
                 own.requests.update_addresses(&update).await
@@ -426,7 +444,9 @@ impl PeerServer {
         let is_allowed = match request {
             // A removed member still has a certificate of the CA. Let it pass, because the reply to `Open` says that it
             // was removed.
-            Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
+            Request::Open { from, .. } | Request::Greet { from, .. } => {
+                is_member(from.node) || peer.is_certified_by(keys.ca())
+            }
             Request::Identify
             | Request::Describe
             | Request::Succeeds(_)

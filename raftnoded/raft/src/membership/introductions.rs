@@ -4,8 +4,8 @@
 //! of its signer. So the chain reaches back to members that any older membership has, even if all of them are gone.
 //!
 //! If another member refuses it later, it sends those endorsements. The other member [checks](crate::core::keyring)
-//! them, and accepts the next call. An introduction also has the address of the sender, so that the other member can ask
-//! whether it is [outdated](super::outdated).
+//! them, and accepts the next call. A greeting follows the introduction, so that an old image of a
+//! member learns of its [fork](crate::peer::forks), even if the sender expects another node at that address.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     core::{consensus::Consensus, keyring::Keyring},
-    peer::protocol::{self, Expected, Reply, Request},
+    peer::protocol::{self, Channel, Expected, Reply, Request},
     timing::Timeouts,
     types::{MemberId, blocking::run_blocking, codec},
 };
@@ -152,7 +152,16 @@ impl Introductions {
 
         // The next connection leads to another attempt.
         let keys = self.consensus.keys();
-        let _ = protocol::ask(keys, &address, Expected::Certified, request, Timeouts::CALL).await;
+        let greeting = Request::Greet {
+            from: self.consensus.id(),
+            to: id,
+            channel: Channel::Watch,
+            side: self.consensus.forks().own_side(),
+        };
+        for request in [request, greeting] {
+            let _ =
+                protocol::ask(keys, &address, Expected::Certified, request, Timeouts::CALL).await;
+        }
     }
 
     /// Answers a younger member that asks for an endorsement.

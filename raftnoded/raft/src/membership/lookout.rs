@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use raftnoded_base::tls::Keys;
 use tokio::time::Instant;
 
-use super::{outdated::Outdated, requests::Requests};
+use super::requests::Requests;
 use crate::{
     core::{consensus::Consensus, contact::Contact, keyring::Keyring},
     peer::{
@@ -24,7 +24,7 @@ use crate::{
         protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
     },
     timing::Timeouts,
-    types::{MemberId, MemberInfo, TargetRole, errors::StopReason},
+    types::{MemberInfo, TargetRole, errors::StopReason},
 };
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -48,7 +48,6 @@ pub(crate) struct Lookout {
     keyring: Arc<Keyring>,
     contact: Arc<Contact>,
     requests: Arc<Requests>,
-    outdated: Arc<Outdated>,
     /// The members that another one has last named.
     named: Mutex<Vec<(u64, MemberInfo)>>,
 }
@@ -59,14 +58,12 @@ impl Lookout {
         keyring: &Arc<Keyring>,
         contact: &Arc<Contact>,
         requests: &Arc<Requests>,
-        outdated: &Arc<Outdated>,
     ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
             contact: Arc::clone(contact),
             requests: Arc::clone(requests),
-            outdated: Arc::clone(outdated),
             named: Mutex::default(),
         })
     }
@@ -165,12 +162,6 @@ impl Lookout {
                     }
 
                     self.keyring.learn_from(&node);
-                    let member = MemberId {
-                        cluster: cluster_id,
-                        node: id,
-                        incarnation: node.incarnation,
-                    };
-                    self.outdated.note_member(member, Some(address.clone()));
                     if theirs.iter().any(|(id, _)| *id <= highest_id) {
                         self.named.lock().clone_from(theirs);
                     }

@@ -17,7 +17,6 @@
 //! | --- | --- |
 //! | [`lookout`] | Was this member removed, and where are the others? |
 //! | [`introductions`] | How does it prove to an outdated member that it has joined? |
-//! | [`outdated`] | Does it lead with a membership from the past? |
 //! | [`neighbours`] | Does a second cluster run beside this one? |
 
 mod admission;
@@ -28,7 +27,6 @@ pub(super) mod joint;
 pub(crate) mod lookout;
 pub(crate) mod neighbours;
 pub(crate) mod notifier;
-pub(crate) mod outdated;
 pub(crate) mod placement;
 mod plan;
 pub(crate) mod predecessor;
@@ -36,7 +34,6 @@ pub(crate) mod proposals;
 mod recurring;
 pub(crate) mod requests;
 mod situation;
-pub(crate) mod succession;
 pub(crate) mod upgrade;
 
 use common::Error;

@@ -14,7 +14,7 @@ use crate::{
 pub(super) fn current(consensus: &Consensus, replication: &Replication) -> ClusterView {
     let metrics = consensus.server_state();
     let membership = &metrics.membership_config;
-    let term = metrics.vote.leader_id.term;
+    let term = metrics.vote.leader_id.term.0;
     let members: BTreeMap<u64, MemberInfo> = membership
         .nodes()
         .map(|(id, info)| (*id, info.clone()))

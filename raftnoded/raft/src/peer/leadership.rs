@@ -45,7 +45,7 @@ impl From<&Vote> for LeaderTerm {
     fn from(vote: &Vote) -> Self {
         Self {
             leader: vote.leader_id.voted_for,
-            term: vote.leader_id.term,
+            term: vote.leader_id.term.0,
         }
     }
 }

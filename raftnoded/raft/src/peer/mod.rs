@@ -4,6 +4,7 @@ pub(super) mod catch_up;
 pub(crate) mod date;
 mod dialer;
 pub mod discovery;
+pub(crate) mod forks;
 mod hedge;
 pub(crate) mod leadership;
 pub mod neighbourhood;

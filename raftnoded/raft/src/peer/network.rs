@@ -33,6 +33,7 @@ use raftnoded_base::{engine::Engine, tls::Keys};
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
+    forks::Forks,
     hedge::hedged,
     leadership::{LeaderTerm, Leadership},
     patience::Patience,
@@ -53,6 +54,7 @@ use crate::{
         LogId, MemberId, MemberInfo, NOBODY, TypeConfig, Vote,
         codec::{AppendReply, AppendResult},
         errors::{StopReason, StopSender},
+        term,
     },
 };
 
@@ -77,20 +79,11 @@ pub struct Context {
     pub progress: Arc<Progress>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: LogStore,
+    pub(crate) forks: Arc<Forks>,
     /// Takes the reason if another member says that this one must stop.
     pub stop: StopSender,
     /// Lets one snapshot be sent at a time.
     pub(crate) snapshot_slot: Semaphore,
-}
-
-impl Context {
-    /// Returns the *origin* of the term of an entry: a hash of how that term began. A follower compares it with its own,
-    /// because members whose disks were rolled back use the same terms for other entries.
-    ///
-    /// Returns `None` if the log does not know the origin.
-    pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
-        self.log.origin_of(entry?)
-    }
 }
 
 /// Creates the clients of openraft.
@@ -145,6 +138,14 @@ impl Link {
         known.unwrap_or_else(|| self.info.peer_address.clone())
     }
 
+    fn member(&self) -> MemberId {
+        MemberId {
+            cluster: self.context.id.cluster,
+            node: self.id,
+            incarnation: self.info.incarnation,
+        }
+    }
+
     pub(super) fn timeouts(&self) -> Timeouts {
         self.context.timing.timeouts()
     }
@@ -162,10 +163,15 @@ impl Link {
         &self,
         channel: Channel,
     ) -> io::Result<Connection<In, Out>> {
-        let request = Request::Open {
-            from: self.context.id,
-            to: self.id,
-            channel,
+        let (from, to) = (self.context.id, self.id);
+        let request = match term::has_lineages(&*self.context.engine) {
+            true => Request::Greet {
+                from,
+                to,
+                channel,
+                side: self.context.forks.own_side(),
+            },
+            false => Request::Open { from, to, channel },
         };
         let address = self.address();
         let name = &self.info.name;
@@ -177,10 +183,8 @@ impl Link {
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
 
-        // Introduce this member if the other one may not know it. A member with a lower id has joined earlier, and may
-        // lack the entry that added this one. A member that refuses the call may have another membership.
-        let is_older = self.id < self.context.id.node;
-        if is_older || matches!(reply, Reply::Refused { .. }) {
+        // A member that refuses the call may lack the entry that has added this one.
+        if matches!(reply, Reply::Refused { .. } | Reply::Forked { .. }) {
             peers.request_introduction(self.id);
         }
 
@@ -195,6 +199,18 @@ impl Link {
                 "{name} answers at {address} with a different data directory than the one that joined; if \
                  that directory is lost, replace the member"
             ),
+            Reply::Forked { incarnation, side } => {
+                let is_proven = true;
+                self.context.forks.compare(
+                    MemberId {
+                        incarnation,
+                        ..self.member()
+                    },
+                    side,
+                    is_proven,
+                );
+                "its history has forked from that of this member".to_owned()
+            }
             Reply::Refused { message } => message,
             Reply::Removed { by } => return Err(self.removed(by)),
             _ => {
@@ -313,11 +329,7 @@ impl Link {
     fn report_lost_log(&self, term: u64, acknowledged: LogId) {
         let own = self.context.id;
         let request = Request::LogLost {
-            member: MemberId {
-                cluster: own.cluster,
-                node: self.id,
-                incarnation: self.info.incarnation,
-            },
+            member: self.member(),
             leader: own.node,
             term,
             acknowledged: acknowledged.into(),
@@ -404,9 +416,9 @@ impl Link {
 /// If disks were rolled back, the follower may know a later term of this very leader. openraft would take that vote for
 /// its own, and go on leading the earlier term.
 pub(super) fn deposing(vote: Vote, term: u64, own_id: u64) -> Vote {
-    let is_forgotten = vote.leader_id.term > term && vote.leader_id.voted_for == own_id;
+    let is_forgotten = vote.leader_id.term.0 > term && vote.leader_id.voted_for == own_id;
     match is_forgotten {
-        true => Vote::new(vote.leader_id.term, NOBODY),
+        true => Vote::new(vote.leader_id.term.0.into(), NOBODY),
         false => vote,
     }
 }
@@ -578,10 +590,13 @@ mod tests {
 
     #[test]
     fn a_later_term_of_the_leader_itself_deposes_it() {
-        let forgotten = Vote::new_committed(4, 1);
-        assert_eq!(deposing(forgotten, 3, 1), Vote::new(4, NOBODY));
+        let forgotten = Vote::new_committed(4.into(), 1);
+        assert_eq!(deposing(forgotten, 3, 1), Vote::new(4.into(), NOBODY));
 
-        for vote in [Vote::new_committed(3, 1), Vote::new_committed(4, 2)] {
+        for vote in [
+            Vote::new_committed(3.into(), 1),
+            Vote::new_committed(4.into(), 2),
+        ] {
             assert_eq!(deposing(vote, 3, 1), vote);
         }
     }

@@ -266,7 +266,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             if self.unanswered.len() == 1 {
                 self.restart_timeout();
             }
-            self.term = request.vote.leader_id.term;
+            self.term = request.vote.leader_id.term.0;
 
             // A commit index tells the follower that its state is fresh. A leader without a majority cannot know that,
             // because another leader may have committed more. So its heartbeats have none.
@@ -278,8 +278,7 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             // The follower may show this commit to a client at once, so later reads on the leader must wait for it.
             context.progress.announce(request.leader_commit);
 
-            let origin = context.origin_of(request.prev_log_id);
-            connection.feed(Append { request, origin }).await?;
+            connection.feed(Append { request }).await?;
 
             // Add the next request if it is ready. On a slow link, the caller has allowed time for only one.
             next = if self.has_room() && !self.patience.is_link_slow {
@@ -311,7 +310,7 @@ mod tests {
         };
         let delay = async |requests: &mut Requests<_>| {
             let commit = AppendEntriesRequest {
-                vote: Vote::new_committed(1, 1),
+                vote: Vote::new_committed(1.into(), 1),
                 prev_log_id: None,
                 entries: Vec::new(),
                 leader_commit: None,

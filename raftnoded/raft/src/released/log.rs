@@ -52,11 +52,13 @@ async fn write() -> Vec<Vec<u8>> {
     };
     let mut log = open(directory.path());
     log.set_owner(OWNER).await.unwrap();
-    log.save_vote(&Vote::new(1, 2)).await.unwrap();
+    log.save_vote(&Vote::new(1.into(), 2)).await.unwrap();
     log.append(blank(1, 0), IOFlushed::noop()).await.unwrap();
     log.truncate_after(None).await.unwrap();
     log.purge(log_id(2, 11)).await.unwrap();
-    log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
+    log.save_vote(&Vote::new_committed(3.into(), 1))
+        .await
+        .unwrap();
     log.append(entries(), IOFlushed::noop()).await.unwrap();
     log.append(blank(3, 15), IOFlushed::noop()).await.unwrap();
     log.save_committed(Some(log_id(3, 13))).await.unwrap();
@@ -115,7 +117,7 @@ async fn records_keep_their_bytes() {
         let mut reader = log.get_log_reader().await;
         assert_eq!(
             reader.read_vote().await.unwrap(),
-            Some(Vote::new_committed(3, 1))
+            Some(Vote::new_committed(3.into(), 1))
         );
         assert_eq!(reader.try_get_log_entries(12..15).await.unwrap(), entries());
         log.close().unwrap();

@@ -64,14 +64,13 @@ fn channels_keep_their_bytes() {
 #[test]
 fn append_requests_keep_their_bytes() {
     let request = AppendEntriesRequest {
-        vote: Vote::new_committed(3, 1),
+        vote: Vote::new_committed(3.into(), 1),
         prev_log_id: Some(log_id(2, 11)),
         entries: entries(),
         leader_commit: Some(log_id(2, 10)),
     };
     let bytes = encode(Append {
         request: request.clone(),
-        origin: None,
     });
 
     // The request has no JSON form, so the fixture has only its bytes.
@@ -90,6 +89,7 @@ fn the_applied_membership_keeps_its_bytes() {
     let members = AppliedMembers {
         membership: StoredMembership::new(Some(log_id(3, 14)), membership()),
         highest_id: 9,
+        ..AppliedMembers::default()
     };
     let bytes = codec::encode_applied_members(&members);
     let recorded = released::read(RELEASES[0], "bytes/applied-members.txt");

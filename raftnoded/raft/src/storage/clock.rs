@@ -232,8 +232,10 @@ async fn taken_over(raft: &RaftHandle) -> Option<u64> {
                 return None;
             }
 
-            let applied_term = metrics.last_applied.map(|id| id.committed_leader_id().term);
-            if applied_term == Some(metrics.current_term) {
+            let applied_term = metrics
+                .last_applied
+                .map(|id| id.committed_leader_id().term.0);
+            if applied_term == Some(metrics.current_term.0) {
                 return applied_term;
             }
         }

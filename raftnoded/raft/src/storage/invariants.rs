@@ -10,7 +10,7 @@ use crate::types::Vote;
 /// Checks that the term never falls, and that a member votes once in a term. It may still learn that another
 /// candidate has won.
 pub(super) fn check_vote(old: Vote, new: Vote) {
-    let is_allowed = match new.leader_id.term.cmp(&old.leader_id.term) {
+    let is_allowed = match new.leader_id.term.0.cmp(&old.leader_id.term.0) {
         Ordering::Less => false,
         Ordering::Equal => new.leader_id == old.leader_id || new.committed,
         Ordering::Greater => true,
@@ -66,14 +66,14 @@ mod tests {
     fn a_member_changes_its_vote_within_a_term_only_for_the_winner() {
         let elected = Vote::new_committed;
         for (old, new, is_allowed) in [
-            (Vote::new(2, 1), Vote::new(3, 2), true),
-            (Vote::new(2, 1), elected(2, 1), true),
-            (Vote::new(2, 1), elected(2, 2), true),
+            (Vote::new(2.into(), 1), Vote::new(3.into(), 2), true),
+            (Vote::new(2.into(), 1), elected(2, 1), true),
+            (Vote::new(2.into(), 1), elected(2, 2), true),
             // Members whose disks were rolled back may use a term again. The comparison handles that.
             (elected(2, 1), elected(2, 2), true),
-            (Vote::new(2, 1), Vote::new(2, 2), false),
-            (elected(2, 1), Vote::new(2, 2), false),
-            (Vote::new(2, 1), elected(1, 1), false),
+            (Vote::new(2.into(), 1), Vote::new(2.into(), 2), false),
+            (elected(2, 1), Vote::new(2.into(), 2), false),
+            (Vote::new(2.into(), 1), elected(1, 1), false),
         ] {
             assert_eq!(holds(|| check_vote(old, new)), is_allowed, "{old}, {new}");
         }

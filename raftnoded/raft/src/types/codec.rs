@@ -14,7 +14,10 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use common::transport::{Wire, read_postcard, write_postcard};
+use common::{
+    protocol::Terms,
+    transport::{Wire, read_postcard, write_postcard},
+};
 use openraft::{
     EntryPayload,
     raft::{self, AppendEntriesRequest, AppendError},
@@ -51,7 +54,7 @@ pub(crate) struct WireLogId {
 impl From<LogId> for WireLogId {
     fn from(id: LogId) -> Self {
         Self {
-            term: id.committed_leader_id().term,
+            term: id.committed_leader_id().term.0,
             index: id.index(),
         }
     }
@@ -74,7 +77,7 @@ pub(crate) struct WireVote {
 impl From<Vote> for WireVote {
     fn from(vote: Vote) -> Self {
         Self {
-            term: vote.leader_id.term,
+            term: vote.leader_id.term.0,
             node: vote.leader_id.voted_for,
             committed: vote.committed,
         }
@@ -83,7 +86,7 @@ impl From<Vote> for WireVote {
 
 impl From<WireVote> for Vote {
     fn from(wire: WireVote) -> Self {
-        let mut vote = Self::new(wire.term, wire.node);
+        let mut vote = Self::new(wire.term.into(), wire.node);
         vote.committed = wire.committed;
         vote
     }
@@ -147,20 +150,34 @@ pub(crate) fn decode_membership(bytes: &[u8]) -> io::Result<Membership> {
     decode::<WireMembership>(bytes)?.try_into()
 }
 
+/// The terms follow the other fields only if one of them is unique, so 0.6 reads all that is stored at its level.
 pub(crate) fn encode_applied_members(members: &AppliedMembers) -> Bytes {
     let stored = &members.membership;
-    encode(&(
+    let fields = (
         stored.log_id().map(WireLogId::from),
         members.highest_id,
         WireMembership::from(stored.membership()),
-    ))
+    );
+    match *members.terms == Terms::default() {
+        true => encode(&fields),
+        false => encode(&(fields, &*members.terms)),
+    }
 }
 
 pub(crate) fn decode_applied_members(bytes: &[u8]) -> io::Result<AppliedMembers> {
-    let (log_id, highest_id, membership): (Option<WireLogId>, u64, WireMembership) = decode(bytes)?;
+    let (fields, rest) =
+        postcard::take_from_bytes(bytes).map_err(|error| invalid(error.to_string()))?;
+    let (log_id, highest_id, membership): (Option<WireLogId>, u64, WireMembership) = fields;
+    let terms = if rest.is_empty() {
+        Terms::default()
+    } else {
+        decode(rest)?
+    };
+
     Ok(AppliedMembers {
         membership: StoredMembership::new(log_id.map(Into::into), membership.try_into()?),
         highest_id,
+        terms: terms.into(),
     })
 }
 
@@ -217,15 +234,13 @@ struct AppendHead {
 /// An [`AppendEntriesRequest`] between members.
 ///
 /// ```text
-/// request   head   entry ...   [origin: 8]
+/// request   head   entry ...
 /// entry     kind: 1   term: 8   index: 8   length: 4   payload
 /// ```
 ///
 /// The head is an [`AppendHead`] in postcard. The other sizes are in bytes, and those numbers are little-endian.
 pub(crate) struct Append {
     pub(crate) request: AppendEntriesRequest<TypeConfig>,
-    /// The [origin](crate::storage::log::marks::Mark::origin) of the previous entry. It follows the entries.
-    pub(crate) origin: Option<u64>,
 }
 
 impl Wire for Append {
@@ -244,14 +259,10 @@ impl Wire for Append {
             let (kind, payload) = payload_of(entry);
             let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
             buffer.put_u8(kind);
-            buffer.put_u64_le(entry.log_id.committed_leader_id().term);
+            buffer.put_u64_le(entry.log_id.committed_leader_id().term.0);
             buffer.put_u64_le(entry.log_id.index());
             buffer.put_u32_le(length);
             buffer.put_slice(&payload);
-        }
-
-        if let Some(origin) = self.origin {
-            buffer.put_u64_le(origin);
         }
         Ok(())
     }
@@ -281,8 +292,8 @@ impl Wire for Append {
             entries.push(entry_from(kind, term, index, rest.split_to(length))?);
         }
 
-        let origin = rest.try_get_u64_le().ok();
-        if !rest.is_empty() {
+        // A leader of 0.6 may add a hash of the term.
+        if !matches!(rest.len(), 0 | 8) {
             return Err(invalid("an append request with trailing bytes"));
         }
 
@@ -292,7 +303,7 @@ impl Wire for Append {
             entries,
             leader_commit: head.commit.map(Into::into),
         };
-        Ok(Self { request, origin })
+        Ok(Self { request })
     }
 }
 
@@ -385,7 +396,7 @@ mod tests {
     proptest! {
         #[test]
         fn an_append_request_is_read_back(entries in entries(), term: u64, node: u64, committed: bool) {
-            let mut vote = Vote::new(term, node);
+            let mut vote = Vote::new(term.into(), node);
             vote.committed = committed;
             let request = AppendEntriesRequest::<TypeConfig> {
                 vote,
@@ -394,7 +405,7 @@ mod tests {
                 leader_commit: None,
             };
             let mut bytes = BytesMut::new();
-            Append { request, origin: None }.write(&mut bytes).unwrap();
+            Append { request }.write(&mut bytes).unwrap();
             let back = Append::read(&bytes).unwrap().request;
             prop_assert_eq!(back.vote, vote);
             prop_assert_eq!(back.prev_log_id, entries.first().map(|entry| entry.log_id));
@@ -426,14 +437,19 @@ mod tests {
         let voters = vec![BTreeSet::from([1])];
         let nodes = BTreeMap::from([(1, MemberInfo::default())]);
         let membership = Membership::new(voters, nodes).unwrap();
-        let members = AppliedMembers {
+        let mut members = AppliedMembers {
             membership: StoredMembership::new(Some(log_id(2, 9)), membership),
             highest_id: 5,
+            ..AppliedMembers::default()
         };
         let bytes = encode_applied_members(&members);
         assert_eq!(decode_applied_members(&bytes).unwrap(), members);
         for cut in 0..bytes.len() {
             assert!(decode_applied_members(&bytes[..cut]).is_err());
         }
+
+        assert!(std::sync::Arc::make_mut(&mut members.terms).note(3 << 32, 10));
+        let bytes = encode_applied_members(&members);
+        assert_eq!(decode_applied_members(&bytes).unwrap(), members);
     }
 }

@@ -50,7 +50,7 @@ pub enum StopReason {
     Removed { by: Option<String> },
     /// Its log lacks an entry that it has acknowledged.
     LogLost { by: String, acknowledged: Position },
-    /// Its data differs from that of a majority.
+    /// Its data differs from that of a majority, or it is on the wrong side of a fork.
     Differs,
     /// Another process uses a copy of its data directory.
     Copied {
@@ -67,8 +67,6 @@ pub enum StopReason {
     NeedlessRecovery { majority: String },
     /// `raftnoded recover` created its cluster, but the member `name` runs another recovery that has no less data.
     SecondRecovery { name: String, address: String },
-    /// It leads, but the member `witness` shows a later membership. So its files are from an earlier time.
-    Outdated { witness: u64 },
 }
 
 pub(crate) type StopSender = watch::Sender<Option<StopReason>>;

@@ -12,12 +12,14 @@ pub(crate) mod majority;
 mod runtime;
 pub(crate) mod server_metrics;
 pub(crate) mod step;
+pub(crate) mod term;
 pub(crate) mod watch_channel;
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use common::{
+    protocol::Terms,
     token::KeyHash,
     types::{Leader, Member},
 };
@@ -51,7 +53,7 @@ pub(crate) const NOBODY: u64 = 0;
 
 /// Identifies a member by its cluster, its id and its data directory. Every handshake between
 /// members compares it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MemberId {
     pub cluster: u128,
     /// The id in the cluster. Ids are never reused.
@@ -124,7 +126,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = MemberInfo,
-        Term = u64,
+        Term = term::Term,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         MembershipEdit = step::Step,
         Responder<T> = caller::Responder<T>,
@@ -139,7 +141,7 @@ pub(super) type Membership = openraft::Membership<u64, MemberInfo>;
 pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
-/// The committed membership, as of the last applied entry.
+/// The committed membership and the terms of the history, as of the last applied entry.
 ///
 /// openraft's metrics cannot replace this: after a restart, what they call committed may be older than the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -147,6 +149,8 @@ pub struct AppliedMembers {
     pub(super) membership: StoredMembership,
     /// The highest node id ever used.
     pub(super) highest_id: u64,
+    /// The terms of the [lineage](common::protocol::Lineage).
+    pub(super) terms: Arc<Terms>,
 }
 
 impl AppliedMembers {
@@ -161,12 +165,12 @@ impl AppliedMembers {
 /// Converts a log id for the state machine.
 pub(super) fn position(id: LogId) -> Position {
     Position {
-        term: id.committed_leader_id().term,
+        term: id.committed_leader_id().term.0,
         index: id.index(),
     }
 }
 
 /// Returns openraft's id for the entry at `index`, which the leader of `term` has written.
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
-    LogId::new_term_index(term, index)
+    LogId::new_term_index(term.into(), index)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime as Tokio};
 use raftnoded_base::process::tasks;
 
-use super::watch_channel::Ordered;
+use super::{term, watch_channel::Ordered};
 use crate::timing::stretch;
 
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tasks::essential("consensus", stretch::inherit(future))
+        tasks::essential("consensus", term::inherit(stretch::inherit(future)))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

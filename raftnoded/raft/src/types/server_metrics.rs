@@ -71,7 +71,7 @@ mod tests {
     async fn a_message_of_the_leader_is_no_change() {
         let (sender, receiver) = Ordered::channel(Metrics {
             id: 1,
-            vote: Vote::new_committed(1, 2),
+            vote: Vote::new_committed(1.into(), 2),
             state: ServerState::Follower,
             current_leader: Some(2),
             last_leader_contact: None,

@@ -52,7 +52,7 @@ impl Revisions {
             cluster: ((cluster >> 64) as u64 ^ cluster as u64).max(1),
             member: self.replica.consensus.node_id(),
             revision,
-            term: self.replica.consensus.term(),
+            term: common::protocol::term_number(self.replica.consensus.term()),
         }
     }
 

@@ -171,7 +171,7 @@ fn log_line(entry: EntryInfo) -> LogLine {
 
     LogLine {
         index: entry.index,
-        term: entry.term,
+        term: common::protocol::term_number(entry.term),
         operation: operation.to_owned(),
         namespace,
         key,

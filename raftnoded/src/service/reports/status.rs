@@ -166,7 +166,7 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     let view = replica.consensus.view();
     status.cluster_id = format!("{:032x}", replica.cluster_id);
     status.id = replica.consensus.node_id();
-    status.term = view.term;
+    status.term = common::protocol::term_number(view.term);
     status.leader = view.leader;
     status.last_log = view.last_log;
     status.commit = view.committed;

@@ -64,7 +64,6 @@ async fn run_rounds(
     waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
     let consensus = raft.consensus();
-    let log_check = raft.log_check();
     let forwarder = &forwarder;
 
     // The highest read index that this member has not applied in time.
@@ -74,7 +73,7 @@ async fn run_rounds(
         // Do not ask while this member still lacks an index that it has missed: the reads would wait in vain. Do not
         // ask either if it may have applied entries that the leader lacks.
         if consensus.applied() >= missed.load(Relaxed)
-            && !log_check.is_contradicted()
+            && !consensus.forks().exist()
             && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
         {
             #[cfg(feature = "failpoints")]

@@ -107,7 +107,7 @@ impl<C: AskTerm> TermProof<C> {
             && self
                 .log
                 .vote()
-                .is_some_and(|own| own.leader_id.term == term)
+                .is_some_and(|own| own.leader_id.term.0 == term)
             && self.still_leads(raft, term);
         if !is_proven {
             return false;
@@ -175,9 +175,9 @@ fn leading(raft: &RaftHandle) -> Option<(u64, Arc<StoredMembership>)> {
     let metrics = metrics.borrow_watched();
 
     // A new leader does not know how much of its log is committed, until an entry of its own term is.
-    let term = metrics.last_applied?.committed_leader_id().term;
+    let term = metrics.last_applied?.committed_leader_id().term.0;
     let leads = metrics.running_state.is_ok()
         && metrics.current_leader == Some(metrics.id)
-        && metrics.current_term == term;
+        && metrics.current_term.0 == term;
     leads.then(|| (term, Arc::clone(&metrics.membership_config)))
 }

@@ -198,7 +198,7 @@ async fn a_follower_proves_nothing() {
     let (previous, term) = (former.last(), former.term() + 1);
     let first = log_id(term, previous.index() + 1);
     let request = AppendEntriesRequest {
-        vote: Vote::new_committed(term, 2),
+        vote: Vote::new_committed(term.into(), 2),
         prev_log_id: Some(previous),
         entries: vec![Entry {
             log_id: first,

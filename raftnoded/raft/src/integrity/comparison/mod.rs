@@ -1,8 +1,8 @@
 //! Finds members whose data differs, and stops them.
 //!
-//! Raft keeps members equal only while no disk forgets, and while `apply` has no bug. So a member that starts checks
-//! its last [`entry`] with the others, which finds rolled-back disks at once. A [`scan`] compares all records. Neither
-//! writes to the log, so both work at every feature level, and with full disks.
+//! Raft keeps members equal only while no disk forgets, and while `apply` has no bug. The greetings of members show the
+//! [`forks`] that rolled-back disks cause. A [`scan`] compares all records. Neither writes to the log, so both work with
+//! full disks.
 //!
 //! A member *differs* if a majority of all voters agrees against it. It exits, and its data directory remembers why.
 //! Nothing overwrites its files, because they may have the only copy of acknowledged writes. The other members store
@@ -16,6 +16,6 @@
 //! - Only two answers that contradict each other are a difference. A missing or failed answer never is.
 //! - A verdict leaves a majority of the voters running.
 
-pub(crate) mod entry;
+pub(crate) mod forks;
 pub(crate) mod scan;
 pub(crate) mod verdicts;

@@ -1,6 +1,6 @@
 //! Asks the other members, and remembers which of them differ or are in dispute.
 //!
-//! The check of the log and the scan each have their own dispute, because only the same kind of comparison can end it.
+//! A dispute over the records lasts until the next scan, and a fork as long as its members meet.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -43,8 +43,6 @@ pub async fn announce_difference(keys: Option<&Keys>, member: MemberId, addresse
 #[derive(Default)]
 struct State {
     differing: BTreeSet<u64>,
-    /// The members in dispute over the log.
-    entry_dispute: BTreeSet<u64>,
     /// The members in dispute over the records.
     scan_dispute: BTreeSet<u64>,
 }
@@ -75,15 +73,6 @@ impl Verdicts {
             }
         };
         tokio::join!(repeating, self.store_verdicts());
-    }
-
-    /// Sets the members whose logs contradict each other. Returns whether that is news.
-    pub(super) fn set_entry_dispute(&self, ids: BTreeSet<u64>) -> bool {
-        self.state.send_if_modified(|state| {
-            let is_new = state.entry_dispute != ids;
-            state.entry_dispute = ids;
-            is_new
-        })
     }
 
     /// Sets the members whose records differ.
@@ -125,17 +114,22 @@ impl Verdicts {
 
     /// Returns the members that are in dispute.
     pub fn disputing(&self) -> Vec<u64> {
-        let disputes = {
-            let state = self.state.borrow();
-            [state.entry_dispute.clone(), state.scan_dispute.clone()]
-        };
+        let forked = self
+            .consensus
+            .forks()
+            .current()
+            .into_keys()
+            .filter(|peer| self.consensus.lists(*peer));
+        let forks = forked.map(|peer| BTreeSet::from([self.consensus.node_id(), peer.node]));
+        let disputes = forks.chain([self.state.borrow().scan_dispute.clone()]);
+
         // Without one of its members, the rest may agree.
         let is_open = |ids: &BTreeSet<u64>| {
             let membership = self.consensus.server_state().membership_config;
             let remains = |id| membership.get_node(id).is_some() && !self.differing().contains(id);
             ids.iter().all(remains)
         };
-        let open: BTreeSet<u64> = disputes.into_iter().filter(is_open).flatten().collect();
+        let open: BTreeSet<u64> = disputes.filter(is_open).flatten().collect();
         Vec::from_iter(open)
     }
 
@@ -166,7 +160,7 @@ impl Verdicts {
         membership.voter_ids().next().is_some() && is_majority(&membership, ids)
     }
 
-    fn member_id(&self, node: u64, info: &MemberInfo) -> MemberId {
+    pub(super) fn member_id(&self, node: u64, info: &MemberInfo) -> MemberId {
         MemberId {
             cluster: self.consensus.id().cluster,
             node,

@@ -9,7 +9,7 @@ use common::transport::Connection;
 
 use crate::{
     core::consensus::Consensus,
-    integrity::comparison::{entry::LogCheck, scan::Scanner, verdicts::Verdicts},
+    integrity::comparison::{scan::Scanner, verdicts::Verdicts},
     peer::{
         protocol::{Channel, Reply, SnapshotFrame, SnapshotReply},
         snapshot::chunks,
@@ -20,7 +20,6 @@ use crate::{
 pub(crate) struct Donor {
     consensus: Arc<Consensus>,
     verdicts: Arc<Verdicts>,
-    log_check: Arc<LogCheck>,
     scanner: Arc<Scanner>,
 }
 
@@ -28,13 +27,11 @@ impl Donor {
     pub(crate) fn new(
         consensus: &Arc<Consensus>,
         verdicts: &Arc<Verdicts>,
-        log_check: &Arc<LogCheck>,
         scanner: &Arc<Scanner>,
     ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             verdicts: Arc::clone(verdicts),
-            log_check: Arc::clone(log_check),
             scanner: Arc::clone(scanner),
         })
     }
@@ -44,10 +41,7 @@ impl Donor {
         let Channel::State { index } = channel else {
             return None;
         };
-        if self.log_check.is_contradicted()
-            || !self.verdicts.disputing().is_empty()
-            || self.consensus.is_stop_requested()
-        {
+        if !self.verdicts.disputing().is_empty() || self.consensus.is_stop_requested() {
             let message = "its data may differ from that of the others".to_owned();
             return Some(Reply::Later { message });
         }

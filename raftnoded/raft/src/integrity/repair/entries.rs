@@ -5,7 +5,10 @@
 use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use common::transport::Connection;
+use common::{
+    protocol::{Lineage, Relation},
+    transport::Connection,
+};
 use futures::SinkExt;
 use raftnoded_base::limits::BATCH_BYTES;
 use raftnoded_state::state_machine::Position;
@@ -39,7 +42,7 @@ impl Copies {
     }
 }
 
-/// The log of this member during a repair.
+/// The log of this member, which may be under repair.
 #[derive(Clone)]
 pub enum OwnLog {
     Sound(LogStore),
@@ -53,6 +56,24 @@ impl OwnLog {
             Self::Sound(log) => log.committed().max(log.purged()),
             Self::Damaged(log) => log.committed().max(log.base()),
         }
+    }
+
+    /// Returns whether another history of the cluster has other entries in the place of those that this log has committed.
+    /// The state of this member is not needed for that.
+    pub(crate) fn has_forked_from(&self, other: &Lineage) -> bool {
+        let Some(committed) = self.committed() else {
+            return false;
+        };
+
+        // Compare the last entry that both have. If this log does not know that one, a later one may still tell.
+        let index = committed.index.min(other.last());
+        let term = match self {
+            Self::Sound(log) => log.term_at(index),
+            Self::Damaged(log) => log.term_at(index),
+        };
+        let entry = term.map_or(committed, |term| Position { term, index });
+        let own = Lineage::of_entry(other.cluster(), entry.term, entry.index);
+        matches!(own.relate(other), Relation::Forked { .. })
     }
 
     /// Sends the first entries of a hole that this log has.

@@ -125,27 +125,14 @@ impl Fetch<'_> {
             return Some(Obstacle::passing("the members differ in their data"));
         }
 
-        // Ask whether the other member has the last entry that this one has committed.
-        let committed @ Position { index, .. } = self.log.committed().filter(|it| it.index > 0)?;
-        let mark = match self.log {
-            OwnLog::Sound(log) => log.mark(index).await.ok()??,
-            OwnLog::Damaged(log) => log.mark(committed),
-        };
-        let Ok(Reply::Compared(Answer::Lacks { leads, applied })) =
-            ask(Question::Entry(mark)).await
-        else {
+        let Ok(Reply::Compared(Answer::Side(side))) = ask(Question::Side).await else {
             return None;
         };
-
-        // The other member lacks the entry. It may merely lag, unless it leads or its log contradicts this one.
         let reason =
             "its log contradicts that of this member, which may have the only copy of some writes";
-        let is_contradicted = match self.log {
-            OwnLog::Sound(log) => log.contradicts(applied).await,
-            // If the other member has applied that index and still lacks the entry, it has another one there.
-            OwnLog::Damaged(_) => applied.is_some_and(|it| it.index == index),
-        };
-        (leads || is_contradicted).then(|| Obstacle::lasting(reason.to_owned()))
+        self.log
+            .has_forked_from(&side.lineage)
+            .then(|| Obstacle::lasting(reason.to_owned()))
     }
 
     async fn open<In: Wire, Out: Wire>(
@@ -269,7 +256,7 @@ impl Fetch<'_> {
         Ok(Fetched {
             data,
             applied,
-            term: Vote::from(vote).leader_id.term.max(applied.term),
+            term: Vote::from(vote).leader_id.term.0.max(applied.term),
         })
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! | question | answers |
 //! | --- | --- |
-//! | `Entry` | `Holds`, `Lacks`, `Purged` or `Behind` |
+//! | `Side` | `Side` |
 //! | `Digest` | `Digest`, `Passed` or `Behind` |
 //! | `Disputes` | `Disputes` |
 //!
@@ -17,38 +17,32 @@ use std::{io, time::Duration};
 use raftnoded_state::state_machine::Digest;
 use serde::{Deserialize, Serialize};
 
-use crate::storage::log::marks::Mark;
+use super::{Side, previous::Mark};
 
 /// What one member asks another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
-    /// Asks whether the log has an entry that the sender has applied. The [`Mark`] identifies the entry by its index,
-    /// its term and a hash of its content.
+    /// Only 0.6 asks it: whether the log has an entry. The answer is always [`Answer::Purged`].
     Entry(Mark),
     /// Asks for the digest of a part of the state, as it is after the entry `index`. The part begins at the
     /// record `start`, which is empty for the first part.
     Digest { index: u64, start: Vec<u8> },
     /// Asks whether the member knows of a dispute: members that contradict each other, with no majority to decide.
     Disputes,
+    /// Asks for the history of the member.
+    Side,
 }
 
 /// The reply to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The log has the entry.
+    /// Unused, like the next one. They keep the positions of the later variants.
     Holds,
-    /// The log ends before the entry, or has another one at its index. The fields tell whether the member merely lags.
     Lacks {
-        /// Whether a majority has confirmed that the member leads. Then it has all committed entries.
         leads: bool,
-        /// An entry of the member, for the sender to compare with its own log. If the sender has another entry there,
-        /// the two logs contradict each other, so the member does not merely lag.
-        ///
-        /// It is usually the last applied entry. If the member already knows an entry for which another member has the
-        /// same term but other content, it sends that one. It never goes beyond the index in the question.
         applied: Option<Mark>,
     },
-    /// The log has purged the entry, and knows nothing to compare it with.
+    /// The member knows nothing to compare the entry with.
     Purged,
     /// The digest of the part.
     Digest {
@@ -58,7 +52,7 @@ pub enum Answer {
     },
     /// The state is already beyond the index.
     Passed,
-    /// The state has not reached the index in time, or the member cannot tell yet what it has applied.
+    /// The state has not reached the index in time.
     Behind,
     /// Unused. It keeps the positions of the later variants.
     Unsupported,
@@ -66,6 +60,8 @@ pub enum Answer {
     Failed(String),
     /// Whether the member knows of a dispute.
     Disputes(bool),
+    /// The history of the member.
+    Side(Side),
 }
 
 impl Answer {

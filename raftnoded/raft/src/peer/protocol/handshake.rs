@@ -1,9 +1,15 @@
 //! The first frame of a connection between members, and its reply.
 
-use std::{collections::BTreeMap, io, ops::RangeInclusive, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    ops::RangeInclusive,
+    time::Duration,
+};
 
 use bytes::BytesMut;
 use common::{
+    protocol::Lineage,
     token::{KeyHash, Token},
     transport::{Wire, read_postcard, write_postcard},
     types::FeatureLevel,
@@ -12,11 +18,11 @@ use raftnoded_base::tls::{Endorsement, ca::AuthorityFile};
 use raftnoded_state::state_machine::Position;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Question};
+use super::{Answer, Question, previous::Ancestry};
 use crate::{
     space::capacity::Capacity,
-    storage::log::{damaged::Hole, marks::Mark},
-    types::{MemberId, MemberInfo, codec::WireLogId},
+    storage::log::damaged::Hole,
+    types::{MemberId, MemberInfo, codec::WireLogId, majority::quorum},
 };
 
 /// The version of this protocol. Members of 0.5 and earlier refuse a hello that has it. So they never vote for this
@@ -144,8 +150,15 @@ pub enum Request {
         peer_address: String,
         endorsements: Vec<Endorsement>,
     },
-    /// Asks a member whether it has applied a membership that follows that of the sender.
+    /// Only 0.6 sends it, and gets no answer.
     Succeeds(Ancestry),
+    /// Like `Open`, unless the histories of the two members have forked. It needs feature level 6.
+    Greet {
+        from: MemberId,
+        to: u64,
+        channel: Channel,
+        side: Side,
+    },
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -218,9 +231,14 @@ pub enum Reply {
     Described(Standing),
     /// The endorsement of the caller, after those that lead to its signer.
     Endorsed(Vec<Endorsement>),
-    /// The member has a later membership, which was committed in this term or before.
+    /// Unused. It keeps the positions of the later variants.
     Succeeded {
         term: u64,
+    },
+    /// The history of the member has forked from that of the caller.
+    Forked {
+        incarnation: u64,
+        side: Side,
     },
 }
 
@@ -239,24 +257,26 @@ pub struct Standing {
     pub is_unused: bool,
 }
 
-/// The last membership that a member has applied.
+/// The history that a member has applied, with all that decides which side of a [fork](crate::peer::forks) stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ancestry {
-    pub asker: MemberId,
-    /// The index of that membership.
+pub struct Side {
+    pub lineage: Lineage,
+    /// The index of the last membership.
     pub membership: u64,
-    /// Its log entry, or a later one.
-    pub entry: Option<Mark>,
-    /// The highest member id so far.
-    pub highest_id: u64,
-    pub seats: BTreeMap<u64, Seat>,
+    /// One set of voters, or two during a change. Two sides may give an id to different nodes.
+    pub voters: Vec<BTreeSet<MemberId>>,
+    /// The voters and the learners.
+    pub members: BTreeSet<MemberId>,
 }
 
-/// The node that has an id in a membership.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
-    pub incarnation: u64,
-    pub votes: bool,
+impl Side {
+    /// Returns whether a majority of the voters meets a condition.
+    pub(crate) fn has_majority(&self, condition: impl Fn(&MemberId) -> bool) -> bool {
+        let is_enough = |voters: &BTreeSet<MemberId>| {
+            voters.iter().filter(|voter| condition(voter)).count() >= quorum(voters.len())
+        };
+        !self.voters.is_empty() && self.voters.iter().all(is_enough)
+    }
 }
 
 /// Makes a node a member.

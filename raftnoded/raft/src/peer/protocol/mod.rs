@@ -14,6 +14,7 @@ mod calls;
 mod comparison;
 pub(crate) mod handshake;
 mod messages;
+mod previous;
 mod redirect;
 
 pub(crate) use calls::{
@@ -21,7 +22,7 @@ pub(crate) use calls::{
 };
 pub(crate) use comparison::{Answer, Question};
 pub(crate) use handshake::{
-    AddressUpdate, Ancestry, Channel, Hello, LevelRequest, Reply, Request, Seat, Standing,
+    AddressUpdate, Channel, Hello, LevelRequest, Reply, Request, Side, Standing,
 };
 pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{

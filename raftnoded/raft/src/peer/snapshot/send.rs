@@ -85,7 +85,7 @@ impl Link {
             Ok(SnapshotReply::Installed(answer)) => {
                 // A member with a later vote gives this reply, too, but has ignored the snapshot.
                 let answer: Vote = answer.into();
-                let term = vote.leader_id.term;
+                let term = vote.leader_id.term.0;
                 if let Some(last_entry) = last_entry.filter(|_| answer == vote) {
                     context.peers.acknowledged(self.id, term, last_entry);
                     self.catch_up(|state| state.installed(Instant::now()));

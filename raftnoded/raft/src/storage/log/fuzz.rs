@@ -48,7 +48,10 @@ fn sample() -> Vec<u8> {
         node: 2,
         incarnation: 14,
     };
-    let (owner, vote) = (codec::encode(&owner), codec::encode_vote(Vote::new(3, 1)));
+    let (owner, vote) = (
+        codec::encode(&owner),
+        codec::encode_vote(Vote::new(3.into(), 1)),
+    );
     let command = Upkeep::Expire { limit: 3 }.encode();
     let mut input = Vec::new();
     let mut add = |kind, term, index, payload: &[u8]| {

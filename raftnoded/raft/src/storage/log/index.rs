@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raftnoded_base::wal::{RecordPosition, RecordRef};
 
-use super::{lineage::Lineage, seal::Seal};
+use super::seal::Seal;
 use crate::types::{
     LogId, MemberId, Vote,
     codec::{self, kind},
@@ -23,7 +23,7 @@ pub(crate) mod record {
     pub(crate) const COMMITTED: u8 = 17;
     /// Voids the entries after `index`, or all entries if there is a payload.
     pub(crate) const TRUNCATE: u8 = 18;
-    /// Drops the entries up to `index`. The payload is the [lineage](crate::storage::log::lineage) at that time.
+    /// Drops the entries up to `index`. Releases 0.4 to 0.6 add a payload, which is ignored.
     pub(crate) const PURGE: u8 = 19;
     /// Names the member that the log belongs to. It is the first record, and every purge repeats
     /// it.
@@ -36,7 +36,6 @@ pub(super) struct Index {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
     pub(super) purged: Option<LogId>,
-    pub(super) lineage: Lineage,
     /// The index of the first entry, or of the next one if there is none.
     first: u64,
     /// The packed [`RecordPosition`]s of the entries: 8 bytes each, because there are millions.
@@ -80,6 +79,12 @@ impl Index {
             .map(|(_, term)| log_id(*term, index))
     }
 
+    /// Like [`id`](Self::id), and also for the last purged entry.
+    pub(super) fn known_id(&self, index: u64) -> Option<LogId> {
+        self.id(index)
+            .or(self.purged.filter(|id| id.index() == index))
+    }
+
     pub(super) fn position(&self, index: u64) -> Option<RecordPosition> {
         let offset = index.checked_sub(self.first)?;
         self.positions
@@ -96,11 +101,9 @@ impl Index {
     }
 
     /// Adds an entry at the end. The first entry of an empty log may have any index.
-    pub(super) fn push(&mut self, id: LogId, position: RecordPosition, command: Option<&[u8]>) {
-        self.lineage.push(self.last(), id, command);
-
+    pub(super) fn push(&mut self, id: LogId, position: RecordPosition) {
         let index = id.index();
-        let term = id.committed_leader_id().term;
+        let term = id.committed_leader_id().term.0;
         if self.positions.is_empty() {
             self.first = index;
             self.terms.clear();
@@ -119,8 +122,6 @@ impl Index {
 
     /// Drops the entries after `last`, or all of them.
     pub(super) fn truncate_after(&mut self, last: Option<u64>) {
-        self.lineage.truncate_after(last);
-
         let keep = last.map_or(0, |last| (last + 1).saturating_sub(self.first));
         self.positions
             .truncate(usize::try_from(keep).unwrap_or(usize::MAX));
@@ -134,11 +135,6 @@ impl Index {
 
     /// Drops the entries up to `id`, which may be after the last one.
     pub(super) fn purge(&mut self, id: LogId) {
-        if self.purged < Some(id) && self.id(id.index()) != Some(id) {
-            // A snapshot replaces the log, whose last entries may never have been committed.
-            self.lineage = Lineage::default();
-        }
-
         let first = id.index() + 1;
         if first >= self.next() {
             self.positions.clear();
@@ -202,8 +198,7 @@ impl Index {
                     return Err(format!("entry {} follows entry {}", found.index, next - 1));
                 }
 
-                let command = (found.kind == kind::COMMAND).then_some(payload);
-                self.push(log_id(found.term, found.index), position, command);
+                self.push(log_id(found.term, found.index), position);
             }
             record::VOTE => {
                 let vote = codec::decode_vote(payload).map_err(|error| error.to_string())?;
@@ -225,10 +220,7 @@ impl Index {
                 let owner = codec::decode(payload);
                 self.owner = Some(owner.map_err(|error| error.to_string())?);
             }
-            record::PURGE => {
-                self.purge(log_id(found.term, found.index));
-                self.lineage.restore(payload);
-            }
+            record::PURGE => self.purge(log_id(found.term, found.index)),
             other => return Err(format!("a record of unknown kind {other}")),
         }
 
@@ -273,7 +265,6 @@ mod tests {
             index.push(
                 log_id(*term, i as u64),
                 at(i as u32 / 3, 4096 + i as u32 * 8),
-                None,
             );
         }
         index
@@ -290,7 +281,7 @@ mod tests {
         );
         index.truncate_after(Some(3));
         assert_eq!(index.last(), Some(log_id(2, 3)));
-        index.push(log_id(6, 4), at(9, 4096), None);
+        index.push(log_id(6, 4), at(9, 4096));
         index.purge(log_id(1, 1));
         assert_eq!((index.first(), index.next()), (2, 5));
         assert_eq!(index.id(1), None);

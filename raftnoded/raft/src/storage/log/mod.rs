@@ -13,7 +13,6 @@
 //! - `save_committed` does not sync. A restarted member may start with an older commit index.
 //! - `purge` releases old segments, which may hold the only copies of the vote, the commit index and the *owner*: the
 //!   member that the log belongs to. So it first writes those again. A new kind of lasting record needs the same.
-//!   The record of the purge itself has the [`lineage`]: a summary of the latest terms, which outlives their entries.
 //! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last entry. So a
 //!   [`damaged`] log still tells what its member has promised. A [copy](seal) outside the log does that if its last block
 //!   is lost.
@@ -29,12 +28,11 @@
 //! An entry or a vote is queued under the same lock that changes the [`State`]. Seals and purges copy that state into
 //! records, so they would otherwise write an old value after a newer one.
 
+mod contradiction;
 pub mod damaged;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod index;
-mod lineage;
-pub(crate) mod marks;
 #[cfg(test)]
 pub(crate) mod races;
 mod raw;
@@ -489,7 +487,8 @@ impl LogStore {
         log.purge(log_id(applied.term, applied.index)).await?;
 
         // Vote in the term of the state, so that the first election has a higher one.
-        log.save_vote(&Vote::new(applied.term, node_id)).await?;
+        log.save_vote(&Vote::new(applied.term.into(), node_id))
+            .await?;
 
         log.append([entry], IOFlushed::noop()).await?;
         self.append_synced(&[])?.await
@@ -503,10 +502,15 @@ impl LogStore {
     /// Raises the term of the vote, as a lost election would. A member that takes over the state of that term must
     /// not acknowledge the entries of an earlier leader.
     pub async fn raise_term(&self, term: u64, node_id: u64) -> io::Result<()> {
-        if self.vote().is_some_and(|vote| vote.leader_id.term >= term) {
+        if self
+            .vote()
+            .is_some_and(|vote| vote.leader_id.term.0 >= term)
+        {
             return Ok(());
         }
-        self.clone().save_vote(&Vote::new(term, node_id)).await
+        self.clone()
+            .save_vote(&Vote::new(term.into(), node_id))
+            .await
     }
 
     /// Lets the log continue after a state that came from another member, and that ends at `applied`.
@@ -567,14 +571,10 @@ impl LogStore {
     fn release(&self, state: &mut State, id: LogId) -> io::Result<()> {
         let owner = state.index.owner.map(|owner| codec::encode(&owner));
         let vote = state.index.vote;
-        let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
-        let lineage = state.index.lineage.encode();
+        let vote = vote.map(|vote| (vote.leader_id.term.0, codec::encode_vote(vote)));
 
         // The released segments may hold the only copies of the owner, the vote and the commit index. Repeat them.
-        let mut records = vec![RecordRef {
-            payload: &lineage,
-            ..mark(record::PURGE, id)
-        }];
+        let mut records = vec![mark(record::PURGE, id)];
         if let Some(owner) = &owner {
             records.push(data(record::OWNER, 0, owner));
         }
@@ -654,7 +654,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!(LogVoteBefore);
         if let Some(timing) = self.shared.timing.get() {
             timing.voted(
-                vote.leader_id.term,
+                vote.leader_id.term.0,
                 vote.leader_id.voted_for,
                 vote.committed,
             );
@@ -668,7 +668,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
 
             let payload = codec::encode_vote(*vote);
-            let records = [data(record::VOTE, vote.leader_id.term, &payload)];
+            let records = [data(record::VOTE, vote.leader_id.term.0, &payload)];
 
             // openraft saves a vote again when its candidate has won. That news need not survive a crash, and the sync
             // of the winner's first entry includes it. Not waiting saves two of the five syncs of a failover.
@@ -766,11 +766,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
         // Make the entries readable.
         for (entry, position) in entries.into_iter().zip(positions) {
-            let command = match &entry.payload {
-                EntryPayload::Normal(command) => Some(&command.0[..]),
-                _ => None,
-            };
-            state.index.push(entry.log_id, position, command);
+            state.index.push(entry.log_id, position);
             state.cached_bytes += size_of(&entry);
             state.cache.push_back(entry);
         }
@@ -851,7 +847,7 @@ fn data(kind: u8, term: u64, payload: &[u8]) -> RecordRef<'_> {
 fn mark(kind: u8, id: LogId) -> RecordRef<'static> {
     RecordRef {
         kind,
-        term: id.committed_leader_id().term,
+        term: id.committed_leader_id().term.0,
         index: id.index(),
         payload: &[],
     }

@@ -63,7 +63,7 @@ fn read_while(
 
     let id = |entry: Entry| {
         (
-            entry.log_id.committed_leader_id().term,
+            entry.log_id.committed_leader_id().term.0,
             entry.log_id.index(),
         )
     };

@@ -220,7 +220,7 @@ impl LogStore {
 fn line(entry: Entry) -> EntryInfo {
     EntryInfo {
         index: entry.log_id.index(),
-        term: entry.log_id.committed_leader_id().term,
+        term: entry.log_id.committed_leader_id().term.0,
         size: encoded_size(codec::payload_of(&entry).1.len()) as u64,
         content: match entry.payload {
             EntryPayload::Blank => Content::Blank,

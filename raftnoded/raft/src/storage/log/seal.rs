@@ -57,7 +57,7 @@ impl Seal {
     /// A new leader may truncate the log afterwards. So it is enough if that holds after any of its records.
     pub(super) fn is_reached_by(&self, vote: Option<Vote>, last: Option<Position>) -> bool {
         vote.is_some_and(|vote| {
-            (vote.leader_id.term, last) >= (self.vote.leader_id.term, self.last)
+            (vote.leader_id.term.0, last) >= (self.vote.leader_id.term.0, self.last)
         })
     }
 }

@@ -33,7 +33,7 @@ async fn the_marks_of_a_purge_survive_in_two_segments() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = open(directory.path(), 16 << 10);
         log.set_owner(owner).await.unwrap();
-        log.save_vote(&Vote::new(1, 1)).await.unwrap();
+        log.save_vote(&Vote::new(1.into(), 1)).await.unwrap();
         log.save_committed(Some(log_id(1, 0))).await.unwrap();
         let head = u32::try_from(raftnoded_base::wal::encoded_size(0)).unwrap();
         let payload = left(&log).saturating_sub(head + room);
@@ -47,7 +47,7 @@ async fn the_marks_of_a_purge_survive_in_two_segments() {
         log.purge(id).await.unwrap();
         split += u32::from(left(&log) > (11 << 10) && log.shared.wal.end().segment() > before);
         // Makes everything durable, and removes the released segments.
-        log.save_vote(&Vote::new(2, 1)).await.unwrap();
+        log.save_vote(&Vote::new(2.into(), 1)).await.unwrap();
         log.close().unwrap();
 
         let mut log = open(directory.path(), 16 << 10);
@@ -92,7 +92,7 @@ async fn a_log_can_begin_after_a_restored_state() {
     assert_eq!(state.last_purged_log_id, Some(log_id(7, 1_000)));
     assert_eq!(state.last_log_id, Some(log_id(7, 1_001)));
     let vote = log.state().index.vote.unwrap();
-    assert_eq!((vote.leader_id.term, vote.committed), (7, false));
+    assert_eq!((vote.leader_id.term.0, vote.committed), (7, false));
     let entries = log.read_files(1_001, 1_002, 1 << 20).unwrap();
     let Payload::Membership(membership) = &entries[0].payload else {
         panic!("{entries:?}");
@@ -178,7 +178,9 @@ async fn the_log_continues_after_the_state_of_another_member() {
     ] {
         let directory = tempfile::tempdir().unwrap();
         let mut log = open(directory.path(), 16 << 10);
-        log.save_vote(&Vote::new_committed(3, 2)).await.unwrap();
+        log.save_vote(&Vote::new_committed(3.into(), 2))
+            .await
+            .unwrap();
         let entries = (0..10).map(|index| Entry {
             log_id: log_id(if index < 5 { 1 } else { 3 }, index),
             payload: Payload::Blank,
@@ -192,40 +194,11 @@ async fn the_log_continues_after_the_state_of_another_member() {
         let log = open(directory.path(), 16 << 10);
         assert_eq!(log.state().index.last(), Some(log_id(last.0, last.1)));
         let vote = match term {
-            4 => Vote::new(4, 1),
-            _ => Vote::new_committed(3, 2),
+            4 => Vote::new(4.into(), 1),
+            _ => Vote::new_committed(3.into(), 2),
         };
         assert_eq!(log.vote(), Some(vote));
     }
-}
-
-#[tokio::test]
-async fn the_lineage_outlasts_its_entries_but_not_a_snapshot() {
-    let mut origins = Vec::new();
-    for (first_command, later_ones) in [(1, 5000), (1, 6000), (2, 5000)] {
-        let directory = TempDir::new().unwrap();
-        let mut log = open(directory.path(), 16 << 10);
-        for index in 0..=10 {
-            append(&mut log, index, 0).await;
-        }
-        append(&mut log, 11, 7 + later_ones).await;
-        log.truncate_after(Some(log_id(2, 10))).await.unwrap();
-        append(&mut log, 11, first_command).await;
-        for index in 12..35 {
-            append(&mut log, index, later_ones).await;
-        }
-        log.purge(log_id(4, 32)).await.unwrap();
-        log.save_vote(&Vote::new(5, 1)).await.unwrap();
-        log.close().unwrap();
-
-        let mut log = open(directory.path(), 16 << 10);
-        let (term, origin) = log.lineage_of(15).unwrap();
-        assert_eq!((term, log.lineage_of(35)), (2, None));
-        origins.push(origin.unwrap());
-        log.purge(log_id(5, 50)).await.unwrap();
-        assert_eq!(log.lineage_of(34), None);
-    }
-    assert!(origins[0] == origins[1] && origins[0] != origins[2]);
 }
 
 #[tokio::test]
@@ -233,7 +206,7 @@ async fn a_log_is_complete_only_with_its_first_entry() {
     let directory = TempDir::new().unwrap();
     let mut log = open(directory.path(), 16 << 10);
     assert!(log.is_pristine() && !log.is_complete());
-    log.save_vote(&Vote::new(1, 1)).await.unwrap();
+    log.save_vote(&Vote::new(1.into(), 1)).await.unwrap();
     assert!(!log.is_pristine());
 
     for index in 0..3 {

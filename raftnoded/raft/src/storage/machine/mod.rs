@@ -514,7 +514,7 @@ struct Done {
     clock: u64,
     /// The effects of the entries, without the writes.
     applied: Applied,
-    /// The new membership, if the batch changed it.
+    /// The membership and the terms, if the batch may have changed them.
     members: Option<AppliedMembers>,
     /// The [work](raftnoded_base::engine::Batch::work) that the batch took.
     work: u64,
@@ -575,6 +575,9 @@ fn apply_batch(
     let mut replies = Vec::with_capacity(pending.len());
     let mut last = None;
     let mut members = None;
+    let mut term = state_machine::applied(engine)
+        .map_err(io::Error::other)?
+        .map(|entry| entry.term);
     for DecodedEntry { id, change } in &*pending {
         if applier.work() >= BATCH_WORK {
             break;
@@ -586,18 +589,27 @@ fn apply_batch(
             applier.prefetch(next.len(), next.filter_map(DecodedEntry::proposal));
         }
 
+        // Consensus has one record, which changes with the members and with the term.
         last = Some(*id);
+        let begins_term = term.replace(position(*id).term) != term;
+        if begins_term || matches!(change, Change::Membership(_)) {
+            let before = members
+                .take()
+                .map_or_else(|| applied_state(engine).map(|state| state.members), Ok)?;
+            let after = members_after(before, *id, change);
+
+            // A restored state has no members before its first entry.
+            if after.membership.log_id().is_some() {
+                applier.set_membership(&codec::encode_applied_members(&after));
+            }
+            members = Some(after);
+        }
+
         replies.push(match change {
-            Change::Nothing => None,
+            Change::Nothing | Change::Membership(_) => None,
             Change::Command(proposal) => {
                 let applied = applier.apply(id.index(), proposal);
                 Some(applied.map_err(io::Error::other)?)
-            }
-            Change::Membership(membership) => {
-                let changed = members_after(membership, members.as_ref(), engine)?;
-                applier.set_membership(&codec::encode_applied_members(&changed));
-                members = Some(changed);
-                None
             }
         });
     }
@@ -627,24 +639,17 @@ fn apply_batch(
     })
 }
 
-/// Returns what the state keeps of a new membership. `earlier` is the result of an earlier entry in the same batch, which
-/// the engine does not show yet.
-fn members_after(
-    membership: &StoredMembership,
-    earlier: Option<&AppliedMembers>,
-    engine: &dyn Engine,
-) -> io::Result<AppliedMembers> {
-    // The highest id outlives its member, so that no id is used twice.
-    let highest_before = match earlier {
-        Some(earlier) => earlier.highest_id,
-        None => applied_state(engine)?.members.highest_id,
-    };
-    let ids = membership.nodes().map(|(id, _)| *id);
+/// Returns the record of consensus after an entry.
+fn members_after(mut members: AppliedMembers, id: LogId, change: &Change) -> AppliedMembers {
+    Arc::make_mut(&mut members.terms).note(position(id).term, id.index());
 
-    Ok(AppliedMembers {
-        highest_id: ids.fold(highest_before, u64::max),
-        membership: membership.clone(),
-    })
+    if let Change::Membership(membership) = change {
+        // The highest id outlives its member, so that no id is used twice.
+        let ids = membership.nodes().map(|(id, _)| *id);
+        members.highest_id = ids.fold(members.highest_id, u64::max);
+        members.membership = membership.clone();
+    }
+    members
 }
 
 /// The part of the state that belongs to consensus.

@@ -13,7 +13,6 @@
 //! - The new log omits an entry only if the state covers or contradicts it.
 
 mod outline;
-mod recall;
 #[cfg(test)]
 mod tests;
 
@@ -27,22 +26,19 @@ use raftnoded_base::{
     limits::BATCH_BYTES,
     wal::{OpenError, Salvage},
 };
-use raftnoded_state::state_machine::{Position, hash_bytes};
+use raftnoded_state::state_machine::Position;
 
 use super::{
     LogStore,
-    lineage::Lineage,
-    marks::Mark,
     seal::{Seal, is_void},
 };
 use crate::types::{
-    Entry, MemberId, Payload,
+    Entry, MemberId,
     blocking::run_blocking,
     codec::{self, size_of},
     log_id, position,
 };
 use outline::{Outline, Source};
-use recall::recall;
 
 /// The most memory for fetched entries. A member that has lost more fetches a state instead.
 const MAX_FETCHED_BYTES: usize = 128 << 20;
@@ -58,7 +54,6 @@ pub struct DamagedLog {
 #[derive(Default)]
 struct State {
     outline: Outline,
-    lineage: Lineage,
     /// The last entry that the log need not have.
     base: Option<Position>,
     fetched: BTreeMap<u64, Entry>,
@@ -95,7 +90,6 @@ impl DamagedLog {
             }
         );
         let state = Mutex::new(State {
-            lineage: recall(&files, &outline, applied),
             outline,
             base,
             ..State::default()
@@ -149,7 +143,7 @@ impl DamagedLog {
 
             // A member has no entries of a later term than its vote.
             let at = position(entry.log_id);
-            let is_known_term = vote.is_some_and(|vote| at.term <= vote.leader_id.term);
+            let is_known_term = vote.is_some_and(|vote| at.term <= vote.leader_id.term.0);
             if at.index != hole.first || !is_known_term || !self.fill(hole, vec![entry]) {
                 return;
             }
@@ -168,7 +162,7 @@ impl DamagedLog {
 
     /// Returns whether the log had an entry, even if its payload is lost.
     pub(crate) fn had(&self, entry: Position) -> bool {
-        self.state.lock().outline.term_at(entry.index) == Some(entry.term)
+        self.term_at(entry.index) == Some(entry.term)
     }
 
     /// Returns whether the log went at least as far as an entry.
@@ -176,23 +170,9 @@ impl DamagedLog {
         self.state.lock().outline.last() >= Some(entry)
     }
 
-    /// Returns the mark of an entry of this log. It has a hash if the entry is readable.
-    pub(crate) fn mark(&self, Position { term, index }: Position) -> Mark {
-        let entry = self
-            .next_entry(index)
-            .ok()
-            .flatten()
-            .filter(|it| it.log_id == log_id(term, index));
-        let hash = match entry.map(|it| it.payload) {
-            Some(Payload::Normal(command)) => Some(hash_bytes(&command.0)),
-            _ => None,
-        };
-        Mark {
-            index,
-            term,
-            hash,
-            origin: self.state.lock().lineage.origin_of(log_id(term, index)),
-        }
+    /// Returns the term of an entry, if it is known.
+    pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
+        self.state.lock().outline.term_at(index)
     }
 
     /// Returns the entries that are lost and needed.
@@ -292,15 +272,7 @@ impl DamagedLog {
         log.save_vote(&vote.expect("a log must have its vote before it is used"))
             .await?;
         if let Some(base) = self.base() {
-            let id = log_id(base.term, base.index);
-            log.purge(id).await?;
-
-            // A purge beyond the end of a log forgets its lineage. So a second record of that purge has it.
-            let mut lineage = std::mem::take(&mut self.state.lock().lineage);
-            lineage.truncate_after(Some(base.index));
-            let state = &mut *log.state();
-            state.index.lineage = lineage;
-            log.release(state, id)?;
+            log.purge(log_id(base.term, base.index)).await?;
         }
         let mut next = self.first_kept();
         while let Some(first) = next {

@@ -11,7 +11,7 @@ use raftnoded_state::state_machine::Position;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    storage::log::{index::record, lineage::Lineage, seal::Seal},
+    storage::log::{index::record, seal::Seal},
     types::{
         MemberId, Vote,
         codec::{self, kind},
@@ -50,8 +50,6 @@ pub(super) struct Outline {
     vote: Option<Vote>,
     committed: Option<Position>,
     purged: Option<Position>,
-    /// The index and the payload of the last purge that is readable.
-    last_purge: (u64, Vec<u8>),
     slots: BTreeMap<u64, Slot>,
     /// After a gap, the first index that it may have replaced, until the end of the log is known again.
     doubtful_from: Option<u64>,
@@ -99,9 +97,6 @@ impl Outline {
             record::PURGE => {
                 self.slots = self.slots.split_off(&(index + 1));
                 self.purged = self.purged.max(Some(id));
-                if let Some(payload) = payload {
-                    self.last_purge = (index, payload.to_vec());
-                }
             }
             record::OWNER => {
                 self.owner = payload.and_then(|it| codec::decode(it).ok()).or(self.owner)
@@ -171,26 +166,6 @@ impl Outline {
 
     pub(super) fn purged(&self) -> Option<Position> {
         self.purged
-    }
-
-    /// Returns the lineage of the purged entries, as far as it is readable.
-    pub(super) fn purged_lineage(&self) -> Lineage {
-        let (index, payload) = &self.last_purge;
-        let mut lineage = Lineage::default();
-        lineage.restore(payload);
-        lineage.truncate_after(Some(*index));
-        lineage
-    }
-
-    /// Returns the entries up to an index whose ids are known, each with its place if it is readable.
-    pub(super) fn entries_up_to(
-        &self,
-        last: u64,
-    ) -> impl Iterator<Item = (Position, Option<Source>)> {
-        self.slots.range(..=last).map(|(&index, slot)| {
-            let term = slot.term;
-            (Position { term, index }, slot.source)
-        })
     }
 
     /// Returns the last entry whose id is known.
@@ -317,17 +292,17 @@ mod tests {
         let mut log = outline(&[(1, 0)]);
         assert!(!log.seems_whole());
 
-        log.vote = Some(Vote::new(1, 1));
+        log.vote = Some(Vote::new(1.into(), 1));
         assert!(log.seems_whole());
         log.add_gap();
-        log.vote = Some(Vote::new(1, 1));
+        log.vote = Some(Vote::new(1.into(), 1));
         assert!(!log.seems_whole());
     }
 
     #[test]
     fn a_seal_with_a_later_vote_does_not_shorten_the_log() {
         let mut log = outline(&[(1, 0), (1, 1), (1, 2)]);
-        let (vote, last) = (Vote::new(2, 1), Some(at(1, 1)));
+        let (vote, last) = (Vote::new(2.into(), 1), Some(at(1, 1)));
         log.add_lost_end(Seal { vote, last });
         assert_eq!((log.vote(), log.last()), (Some(vote), Some(at(1, 2))));
     }

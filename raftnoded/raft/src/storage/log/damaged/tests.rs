@@ -29,7 +29,9 @@ fn at(term: u64, index: u64) -> Position {
 
 /// Writes as a follower does for a new leader, whose last three entries stay uncommitted.
 async fn follow(log: &mut LogStore, term: u64, indexes: Range<u64>) {
-    log.save_vote(&Vote::new_committed(term, 1)).await.unwrap();
+    log.save_vote(&Vote::new_committed(term.into(), 1))
+        .await
+        .unwrap();
     let kept = indexes
         .start
         .checked_sub(1)
@@ -62,7 +64,7 @@ impl Sample {
         for (term, indexes) in [(1, 0..12), (2, 10..13), (3, 9..20), (5, 18..30)] {
             follow(&mut log, term, indexes).await;
         }
-        log.save_vote(&Vote::new(6, 3)).await.unwrap();
+        log.save_vote(&Vote::new(6.into(), 3)).await.unwrap();
         let entries = log.read(0, 30, usize::MAX).await.unwrap();
         log.close().unwrap();
         Self { directory, entries }
@@ -105,7 +107,7 @@ impl Sample {
         assert!(log.entries(0, u64::MAX).unwrap() == self.entries, "{what}");
         assert_eq!(
             log.state.lock().outline.vote(),
-            Some(Vote::new(6, 3)),
+            Some(Vote::new(6.into(), 3)),
             "{what}"
         );
     }
@@ -178,7 +180,7 @@ async fn an_entry_is_dropped_only_if_the_state_covers_or_contradicts_it() {
         anchor: at(5, 28),
     };
     assert_eq!(sample.read(Some(at(5, 27))).holes(), [hole]);
-    let vote = Some(Vote::new(6, 3));
+    let vote = Some(Vote::new(6.into(), 3));
     assert_eq!(
         rewritten(sample.read(Some(at(5, 28)))).await,
         (vote, sample.entries[29..].to_vec())
@@ -255,7 +257,7 @@ async fn a_lost_end_is_damage_and_takes_the_entries_that_follow() {
         // The member may have acknowledged the first of these, but not that of a later term.
         log.extend(vec![blank(1, 12), blank(2, 13)]);
         entries.push(blank(1, 12));
-        assert!(rewritten(log).await == (Some(Vote::new_committed(1, 1)), entries));
+        assert!(rewritten(log).await == (Some(Vote::new_committed(1.into(), 1)), entries));
     }
 }
 
@@ -291,10 +293,6 @@ async fn an_entry_of_another_term_fills_no_hole() {
     sample.damage_entry("<5:28>");
     let log = sample.read(None);
     assert!(!log.fill(log.holes()[0], vec![blank(4, 28)]));
-
-    // The next readable entry must not stand for the lost one.
-    assert_eq!(log.mark(at(5, 28)).hash, None);
-    assert!(log.mark(at(5, 29)).hash.is_some());
 }
 
 #[tokio::test]
@@ -310,7 +308,7 @@ async fn a_state_helps_only_if_it_covers_the_holes_and_the_own_state() {
 async fn the_copy_of_the_seal_does_not_vouch_for_a_log_with_a_gap() {
     let sample = Sample::new().await;
     fs::write(sample.segment(3), [0; 8192]).unwrap();
-    let (vote, last) = (Vote::new_committed(5, 1), Some(at(5, 29)));
+    let (vote, last) = (Vote::new_committed(5.into(), 1), Some(at(5, 29)));
     let log = DamagedLog::read(sample.directory.path(), None, Some(Seal { vote, last })).unwrap();
     assert!(!log.knows_vote() && !log.knows_end());
 }
@@ -344,36 +342,5 @@ async fn a_damaged_or_foreign_copy_of_the_seal_is_ignored() {
         bytes[offset] ^= 1;
         fs::write(&file.path, bytes).unwrap();
         assert_eq!(sealed.file().read(), None, "{offset}");
-    }
-}
-
-#[tokio::test]
-async fn a_repaired_log_remembers_how_its_terms_began_and_never_guesses() {
-    // The damaged entry, and the number of entries whose origin is still known. A later leader has replaced <2:10>.
-    for (entry, known) in [("<3:12>", 26), ("<2:10>", 26), ("<5:18>", 18)] {
-        let sample = Sample::new().await;
-        let original = open(sample.directory.path());
-        let lineage = Vec::from_iter((0..26).map(|index| original.lineage_of(index)));
-        original.close().unwrap();
-
-        sample.damage_entry(entry);
-        let directory = TempDir::new().unwrap();
-        let mut repaired = open(directory.path());
-        let damaged = Arc::new(sample.read(Some(at(5, 25))));
-        let origin = damaged.mark(at(5, 25)).origin;
-        assert_eq!(
-            origin,
-            lineage[25].unwrap().1.filter(|_| known > 25),
-            "{entry}"
-        );
-        damaged.copy_to(&mut repaired).await.unwrap();
-        repaired.close().unwrap();
-
-        let repaired = open(directory.path());
-        let remembered = Vec::from_iter((0..26).map(|index| repaired.lineage_of(index)));
-        assert_eq!(remembered[..known], lineage[..known], "{entry}");
-
-        let mut later = remembered[known..].iter().flatten();
-        assert!(later.all(|found| *found == (5, None)), "{entry}");
     }
 }
