@@ -346,6 +346,8 @@ where
 #[derive(Clone)]
 pub(super) struct Control {
     pub(super) client: ControlClient,
+    /// The protocol version of the connection.
+    pub(super) protocol: u32,
     /// Whether another member relays it.
     pub(super) relayed: bool,
     /// The token that opened it.
@@ -361,7 +363,8 @@ pub(super) async fn control(
     credentials: Option<&Credentials>,
     timeout: Duration,
 ) -> Result<Control, Error> {
-    let connected = |(connection, _, token): Opened<_, _>, relayed| Control {
+    let connected = |(connection, welcome, token): Opened<_, _>, relayed| Control {
+        protocol: welcome.protocol,
         token,
         client: ControlClient::new(client_config(), connection).spawn(),
         relayed,

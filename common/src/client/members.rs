@@ -10,11 +10,11 @@ use tarpc::{client::RpcError, context::Context};
 use super::{Client, Route, backup::reply, link, retry::MIN_BACKOFF};
 use crate::{
     error::Error,
-    protocol::{Compare, Comparison, ControlClient},
+    protocol::{Compare, Comparison, ControlClient, Since},
     transport::context_until,
     types::{
-        AddMemberRequest, Leader, Member, RemoveMemberRequest, SetMemberRequest,
-        TransferLeaderRequest,
+        AddMemberRequest, AssignRoleRequest, AssignedRole, Leader, Member, NodeId,
+        RemoveMemberRequest, SetMemberRequest, TransferLeaderRequest,
     },
 };
 
@@ -24,7 +24,7 @@ impl Client {
     /// # Errors
     /// [`Error`]
     pub async fn add_member(&self, request: AddMemberRequest) -> Result<Member, Error> {
-        self.at_leader(|control, context| {
+        self.at_leader(Since::BASE, |control, context| {
             let request = request.clone();
             async move { control.add_member(context, request).await }
         })
@@ -36,9 +36,43 @@ impl Client {
     /// # Errors
     /// [`Error`]
     pub async fn set_member(&self, request: SetMemberRequest) -> Result<Member, Error> {
-        self.at_leader(|control, context| {
+        self.at_leader(Since::BASE, |control, context| {
             let request = request.clone();
             async move { control.set_member(context, request).await }
+        })
+        .await
+    }
+
+    /// Makes a learner a spare, or a spare a plain learner.
+    ///
+    /// A spare takes the vote of a voter that has been away for
+    /// [`spare_after`](crate::types::ClusterSettings::spare_after). That member then becomes a spare.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the member votes.
+    pub async fn set_spare(&self, id: NodeId, is_spare: bool) -> Result<Member, Error> {
+        let role = match is_spare {
+            true => AssignedRole::Spare,
+            false => AssignedRole::Learner,
+        };
+        self.assign_role(id, role).await
+    }
+
+    /// Lets the learner or spare `new` take the place of the voter `old`, and returns `new`.
+    ///
+    /// The call does not wait for the swap. When `new` has caught up, it gets the vote, and `old` is removed.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if `new` votes, if `old` does not, or if another member is to replace `old`.
+    pub async fn replace_member(&self, old: NodeId, new: NodeId) -> Result<Member, Error> {
+        let role = AssignedRole::Replacement { of: old };
+        self.assign_role(new, role).await
+    }
+
+    async fn assign_role(&self, id: NodeId, role: AssignedRole) -> Result<Member, Error> {
+        let request = AssignRoleRequest { id, role };
+        self.at_leader(Since::RELEASE_7, |control, context| async move {
+            control.assign_role(context, request).await
         })
         .await
     }
@@ -48,9 +82,9 @@ impl Client {
     /// # Errors
     /// [`Error`]
     pub async fn remove_member(&self, request: RemoveMemberRequest) -> Result<Member, Error> {
-        self.at_leader(
-            |control, context| async move { control.remove_member(context, request).await },
-        )
+        self.at_leader(Since::BASE, |control, context| async move {
+            control.remove_member(context, request).await
+        })
         .await
     }
 
@@ -59,9 +93,9 @@ impl Client {
     /// # Errors
     /// [`Error`]
     pub async fn transfer_leader(&self, request: TransferLeaderRequest) -> Result<Leader, Error> {
-        self.at_leader(
-            |control, context| async move { control.transfer_leader(context, request).await },
-        )
+        self.at_leader(Since::BASE, |control, context| async move {
+            control.transfer_leader(context, request).await
+        })
         .await
     }
 
@@ -77,6 +111,7 @@ impl Client {
     // Not an `AsyncFn`, because its future could not be `Send`.
     async fn at_leader<T, F>(
         &self,
+        since: Since,
         attempt: impl Fn(ControlClient, Context) -> F,
     ) -> Result<T, Error>
     where
@@ -102,6 +137,11 @@ impl Client {
                 }
                 Err(error) => return Err(error),
             };
+
+            if control.protocol < since.protocol {
+                let reason = format!("the member at {} runs an older release", leader.address);
+                return Err(Error::UpgradeRequired { reason });
+            }
 
             match attempt(control.client, context_until(deadline)).await {
                 Ok(Err(Error::NotLeader { leader: next })) if has_time() => {

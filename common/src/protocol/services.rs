@@ -152,6 +152,10 @@ pub trait Control {
 
     /// Lists or continues the stored log of a schedule, for the leader.
     async fn ship_log(request: ShipLog) -> Result<Shipped, Error>;
+
+    /// Makes a member without a vote a plain learner, a spare or a replacement. It exists since
+    /// [release 0.7](super::Since::RELEASE_7).
+    async fn assign_role(request: AssignRoleRequest) -> Result<Member, Error>;
 }
 
 /// Implements what all methods of a service share: each returns a `Result`.
@@ -193,5 +197,6 @@ methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIn
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
-    Activity, SetLogLevel, Details, Clients, Topics, Compare, ListPeriods, CheckStorage, ShipLog
+    Activity, SetLogLevel, Details, Clients, Topics, Compare, ListPeriods, CheckStorage, ShipLog,
+    AssignRole
 );

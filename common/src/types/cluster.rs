@@ -1,5 +1,7 @@
 //! The settings that all members of a cluster share.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::DEFAULT_MAX_VALUE_BYTES;
@@ -13,6 +15,8 @@ pub struct ClusterSettings {
     pub max_value_bytes: Option<u64>,
     /// Whether the first write to a namespace creates it.
     pub auto_create_namespaces: Option<bool>,
+    /// How long a voter may stay away before a spare takes its vote.
+    pub spare_after: Option<Duration>,
 }
 
 impl ClusterSettings {
@@ -23,6 +27,7 @@ impl ClusterSettings {
             redis_databases: self.redis_databases.or(other.redis_databases),
             max_value_bytes: self.max_value_bytes.or(other.max_value_bytes),
             auto_create_namespaces: self.auto_create_namespaces.or(other.auto_create_namespaces),
+            spare_after: self.spare_after.or(other.spare_after),
         }
     }
 
@@ -33,6 +38,7 @@ impl ClusterSettings {
             redis_databases: Some(self.redis_databases()),
             max_value_bytes: Some(self.max_value_bytes()),
             auto_create_namespaces: Some(self.auto_create_namespaces()),
+            spare_after: Some(self.spare_after()),
         }
     }
 
@@ -53,16 +59,25 @@ impl ClusterSettings {
         self.auto_create_namespaces.unwrap_or(true)
     }
 
+    /// Returns how long a voter may stay away, or the default, which outlasts a reboot.
+    pub fn spare_after(&self) -> Duration {
+        self.spare_after.unwrap_or(Duration::from_secs(10 * 60))
+    }
+
     /// Returns each setting that has a value, as an option of `raftctl settings set` with that value.
     pub fn options(&self) -> Vec<(&'static str, String)> {
         let databases = self.redis_databases.as_ref().map(|names| names.join(","));
         let max_value = self.max_value_bytes.map(|bytes| bytes.to_string());
         let creates = self.auto_create_namespaces.map(|is_on| is_on.to_string());
+        let spare_after = self
+            .spare_after
+            .map(|time| format!("{}s", time.as_secs_f64()));
 
         let all = [
             ("--redis-databases", databases),
             ("--max-value-bytes", max_value),
             ("--auto-create-namespaces", creates),
+            ("--spare-after", spare_after),
         ];
         all.into_iter()
             .filter_map(|(option, value)| Some((option, value?)))

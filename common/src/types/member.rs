@@ -26,7 +26,8 @@ pub struct Member {
     pub name: String,
     /// Whether it votes. A learner only receives the log.
     pub voter: bool,
-    /// Whether it remains a learner. Other learners are promoted when they have caught up.
+    /// Whether it remains a learner, which may be a [spare](MemberDetails::spares). Other learners are promoted when
+    /// they have caught up.
     pub stays_learner: bool,
     /// The member that is removed when this one is promoted.
     pub replaces: Option<NodeId>,
@@ -191,6 +192,26 @@ pub struct MemberDetails {
     /// The master that it names to Redis clients, once it has been used as a Sentinel.
     #[cfg_attr(feature = "json", schema(inline))]
     pub redis_master: Option<RedisMaster>,
+    /// The ids of the spares: learners that take the vote of a voter that stays away.
+    pub spares: Vec<u64>,
+    /// For the leader, the ids of the spares that could take a vote now.
+    pub ready_spares: Vec<u64>,
+    /// The last takeover by a spare, while the member that it has replaced is a spare.
+    #[cfg_attr(feature = "json", schema(inline))]
+    pub takeover: Option<Takeover>,
+}
+
+/// A spare has taken the vote of a member that stayed away.
+// A membership stores it as postcard, so it cannot get more fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
+pub struct Takeover {
+    /// The id of the member that has lost its vote.
+    pub of: u64,
+    /// The id of the member that has got it.
+    pub by: u64,
+    /// The date, in milliseconds since 1970.
+    pub at_ms: u64,
 }
 
 /// A choice of the master for Redis clients. All members adopt the greatest one.
@@ -316,6 +337,29 @@ pub struct SetMemberRequest {
     pub peer_address: Option<String>,
     /// Make the change even if fewer than a majority may be reachable after it.
     pub force: bool,
+}
+
+/// Says what becomes of a member that has no vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignRoleRequest {
+    /// The member.
+    pub id: NodeId,
+    /// Its new role.
+    pub role: AssignedRole,
+}
+
+/// See [`AssignRoleRequest::role`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AssignedRole {
+    /// It never gets a vote by itself.
+    Learner,
+    /// It takes the vote of a voter that stays away.
+    Spare,
+    /// It takes the vote of a voter when it has caught up.
+    Replacement {
+        /// The voter, which is then removed.
+        of: NodeId,
+    },
 }
 
 /// Removes a member. A leader transfers its leadership first.

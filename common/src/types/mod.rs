@@ -48,9 +48,9 @@ pub use collection::*;
 pub use command::*;
 pub use history::*;
 pub use member::{
-    AddMemberRequest, Disk, Formats, Lag, Leader, Member, MemberDetails, MemberStatus, RedisMaster,
-    RemoveMemberRequest, Role, SetMemberRequest, SnapshotTransfer, TransferDirection,
-    TransferLeaderRequest,
+    AddMemberRequest, AssignRoleRequest, AssignedRole, Disk, Formats, Lag, Leader, Member,
+    MemberDetails, MemberStatus, RedisMaster, RemoveMemberRequest, Role, SetMemberRequest,
+    SnapshotTransfer, Takeover, TransferDirection, TransferLeaderRequest,
 };
 pub use preview::*;
 pub use problem::{Problem, ProblemCode, Severity};

@@ -63,6 +63,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 redis_databases: args.redis_databases.clone(),
                 max_value_bytes: args.max_value_bytes,
                 auto_create_namespaces: args.auto_create_namespaces,
+                spare_after: None,
             };
             let changed = record(&settings);
             let set = SetClusterSettings {

@@ -91,17 +91,19 @@ pub(super) fn check_cluster(given: &Settings) -> Result<(), Failure> {
         ("join", "peers", join && peers),
         ("wait", "peers", given.wait && peers),
         ("wait", "join", given.wait && join),
+        ("spare", "learner", given.spare && given.learner),
     ] {
         if both {
             let reason = format!("it conflicts with --{other}; use only one of them");
             return Err(invalid(setting, reason));
         }
     }
-    if given.learner && !given.wait && !join {
-        return Err(invalid(
-            "learner",
-            "only a node that joins a cluster can be a learner; add --join or --wait",
-        ));
+    for (role, is_given) in [("learner", given.learner), ("spare", given.spare)] {
+        if is_given && !given.wait && !join {
+            let reason =
+                format!("only a node that joins a cluster can be a {role}; add --join or --wait");
+            return Err(invalid(role, reason));
+        }
     }
     if given.rejoin && !peers && !join {
         return Err(invalid(

@@ -157,6 +157,10 @@ options! {
     /// With --join or --wait: stay a learner, which has all data and does not vote
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     learner / "RAFTNODED_LEARNER": bool = false,
+    /// With --join or --wait: be a spare, a learner that takes the vote of a voter that stays away.
+    /// Ignored after joining
+    #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    spare / "RAFTNODED_SPARE": bool = false,
     /// With --peers or --join: if the data directory is empty, replace the member that has this
     /// name, unless it is running. If no member has the name, join as a new one
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
@@ -282,6 +286,7 @@ impl Options {
             redis_databases: self.redis_databases.clone().map(|names| names.0),
             max_value_bytes: self.max_value_bytes.map(|size| size.0),
             auto_create_namespaces: self.auto_create_namespaces,
+            spare_after: None,
         }
     }
 

@@ -224,6 +224,7 @@ fn lasting(given: &Options) -> Options {
         join: None,
         wait: None,
         learner: None,
+        spare: None,
         rejoin: None,
         token: None,
         token_file: None,

@@ -150,6 +150,12 @@ fn invalid_settings_are_named() {
             "--peers",
         ),
         ("learner = true", "learner", "--join or --wait"),
+        ("spare = true", "spare", "--join or --wait"),
+        (
+            "wait = true\nlearner = true\nspare = true",
+            "spare",
+            "--learner",
+        ),
         (
             "wait = true\nrejoin = true",
             "rejoin",

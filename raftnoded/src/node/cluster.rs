@@ -67,7 +67,7 @@ impl Node {
         } else if self.config.wait {
             systemd::status("waits to be added to a cluster");
             self.service.lifecycle().set_joining();
-            self.admitted(formation::wait(&self.peers).await)?
+            self.admitted(formation::wait(&self.peers, self.config.spare).await)?
         } else if let Some(Peers(list)) = &self.config.peers
             && list.iter().all(|(name, _)| *name != self.identity.name)
         {
@@ -132,7 +132,7 @@ impl Node {
             rejoin: self.config.rejoin,
             token: self.config.join_token.clone(),
         };
-        match formation::join(&self.peers, request, members).await {
+        match formation::join(&self.peers, request, members, self.config.spare).await {
             Ok(grant) => self.admitted(grant),
             // The cluster cannot tell a member that has lost its data from another node with the same name.
             Err(error @ FormationError::Wiped { .. }) => {

@@ -21,7 +21,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster options",
-        "join token token_file peers wait learner rejoin",
+        "join token token_file peers wait learner spare rejoin",
     ),
     (
         "Security options",

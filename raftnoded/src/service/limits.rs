@@ -123,6 +123,11 @@ pub(crate) fn check_cluster_settings(settings: &ClusterSettings) -> Result<(), E
             "the maximum size of a value must be between 1 and {LARGEST_VALUE} bytes, not {bytes}"
         )));
     }
+    if settings.spare_after().as_secs() == 0 {
+        return Err(invalid(
+            "a spare must wait at least 1s; to keep it from taking over, make it a plain learner",
+        ));
+    }
     check_databases(&settings.redis_databases())
 }
 

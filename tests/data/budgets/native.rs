@@ -442,6 +442,7 @@ fn calls(backup: BackupId) -> Vec<ControlRequest> {
         Topics { request: ListTopics { namespace: DATA.to_owned(), kind: TopicKind::Channel, names: Some(numbered("", 10_000)) } },
         AddMember { request: AddMemberRequest { address: long(), learner: true, replaces: None } },
         SetMember { request: SetMemberRequest { id, voter: None, client_address: Some(long()), peer_address: None, force: false } },
+        AssignRole { request: common::types::AssignRoleRequest { id, role: common::types::AssignedRole::Spare } },
         RemoveMember { request: RemoveMemberRequest { id, force: false } },
         TransferLeader { request: TransferLeaderRequest { to: Some(id) } },
         ReadBackup { request: ReadBackupRequest { backup, offset: 0 } },

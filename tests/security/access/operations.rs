@@ -548,6 +548,8 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
             address: "127.0.0.1:1".to_owned(), learner: true, replaces: None })),
         row!("change a member", Operate, set_member(SetMemberRequest {
             id: 99, voter: None, client_address: None, peer_address: None, force: false })),
+        row!("assign a role", Operate, assign_role(common::types::AssignRoleRequest {
+            id: 99, role: common::types::AssignedRole::Spare })),
         row!("remove a member", Operate, remove_member(RemoveMemberRequest { id: 99, force: false })),
         row!("transfer leadership", Operate, transfer_leader(TransferLeaderRequest { to: Some(99) })),
         row!("take a snapshot", Operate, trigger_snapshot()),

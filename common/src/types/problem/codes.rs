@@ -154,6 +154,12 @@ codes! {
         UnknownMember = "unknown_member", Problem,
             "start a member that knows both. If this member runs from an old copy of its disk, stop it, keep its data \
              directory, and replace it. If you have added no member, replace the CA";
+        /// A spare has taken the vote of another member within the last day.
+        SpareTookOver = "spare_took_over", Notice,
+            "find out why that member was away; it is a spare now";
+        /// The cluster has spares, but none of them could take a vote.
+        NoSpareReady = "no_spare_ready", Notice,
+            "start a spare; if it is lost, remove it, and add another node with --spare";
         /// The cluster cannot move to the next feature level.
         UpgradeFailed = "upgrade_failed", Problem,
             "check that all members run the new release";

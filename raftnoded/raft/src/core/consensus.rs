@@ -30,7 +30,7 @@ use std::{
 use common::{
     Error,
     protocol::{Lineage, Witness, term_number},
-    types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
+    types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer, Takeover},
 };
 use openraft::{
     Raft, ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
@@ -66,7 +66,8 @@ use crate::{
     },
     timing::{Timeouts, Timing, stretch},
     types::{
-        AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig, Vote,
+        AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TargetRole, TypeConfig,
+        Vote,
         blocking::run_blocking,
         errors::{ReadError, StopReason, StopSender},
         majority::is_majority,

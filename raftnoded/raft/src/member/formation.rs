@@ -256,10 +256,15 @@ fn cluster_id(founders: &[MemberInfo]) -> u128 {
 }
 
 /// Waits until a leader adds this node.
-pub async fn wait(server: &PeerServer) -> JoinGrant {
+pub async fn wait(server: &PeerServer, as_spare: bool) -> JoinGrant {
     tracing::info!("waiting to be added to a cluster");
     let (sender, mut grants) = watch::channel(None);
-    server.set_phase(Phase::Waiting(sender));
+    let state = match as_spare {
+        true => NodeState::WaitingAsSpare,
+        false => NodeState::Waiting,
+    };
+    server.set_phase(Phase::Waiting(sender, state));
+
     let grant = grants.wait_for(Option::is_some).await;
     match grant.ok().and_then(|grant| grant.clone()) {
         Some(grant) => grant,
@@ -274,11 +279,12 @@ pub async fn join(
     server: &PeerServer,
     request: JoinRequest,
     members: &[String],
+    as_spare: bool,
 ) -> Result<JoinGrant, FormationError> {
     tokio::select! {
         // It sets the phase in which the leader can admit this node.
         biased;
-        grant = wait(server) => Ok(grant),
+        grant = wait(server, as_spare) => Ok(grant),
         error = ask_to_join(server.keys(), request, members) => Err(error),
     }
 }

@@ -48,8 +48,8 @@ pub(crate) enum Phase {
     Damaged(Arc<Repairing>),
     /// Waits for the other founders in the list.
     Founding(Vec<(String, String)>),
-    /// Waits to be added to a cluster.
-    Waiting(watch::Sender<Option<JoinGrant>>),
+    /// Waits to be added to a cluster, and tells the leader this state.
+    Waiting(watch::Sender<Option<JoinGrant>>, NodeState),
     Member(Arc<RaftMember>),
 }
 
@@ -157,8 +157,8 @@ impl PeerServer {
         match self.phase() {
             Phase::Starting | Phase::Damaged(_) => {}
             Phase::Founding(list) => node.state = NodeState::Founding { list },
-            Phase::Waiting(_) => {
-                node.state = NodeState::Waiting;
+            Phase::Waiting(_, state) => {
+                node.state = state;
                 node.token = self.keys().and_then(Keys::join_token).cloned();
             }
             Phase::Member(own) => {
@@ -478,7 +478,7 @@ impl PeerServer {
     /// Answers a leader that has added this node.
     fn admit(&self, grant: JoinGrant, phase: &Phase) -> Reply {
         match phase {
-            Phase::Waiting(admitted) if grant.member.incarnation == self.node.incarnation => {
+            Phase::Waiting(admitted, _) if grant.member.incarnation == self.node.incarnation => {
                 let MemberId { cluster, node, .. } = grant.member;
                 let cluster = format!("{cluster:032x}");
                 // The leader repeats the request until this node has joined.

@@ -1,4 +1,4 @@
-//! Decides the role of a new node, and whose place it takes. It has no side effects.
+//! Decides the role of a new node or of a learner, and whose place it takes. It has no side effects.
 //!
 //! A replacement may fail before it votes, and the operator then tries another node. That one supersedes it:
 //!
@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use common::Error;
+use common::{Error, types::AssignedRole};
 
 use super::{invalid, plan::ClusterView};
 use crate::types::{MemberInfo, TargetRole};
@@ -60,14 +60,13 @@ pub(super) fn admit(
 
     // These members will be gone in the end, so the node may have their names and their addresses: the old member, all
     // attempts to fill its place, and the predecessor. That differs from the old member only if the named one votes.
-    let members = view.members.keys().copied();
-    let attempts = members.filter(|id| view.replaced_by(*id) == Some(old_id));
-    let mut leaving = BTreeSet::from_iter(attempts);
+    let mut leaving = BTreeSet::from_iter(view.replacements_of(old_id));
     leaving.insert(old_id);
     leaving.extend(predecessor);
     check_unique(view, node, &leaving)?;
 
-    // A voter stays until its replacement has caught up. A node that replaces a permanent learner stays a learner, too.
+    // A voter stays until its replacement has caught up. The node gets the role that the old member has now. Its own
+    // flags may be from before a takeover.
     let old_votes = voters.contains(&old_id);
     let target = match (old_votes, node.target) {
         (true, TargetRole::Learner) => {
@@ -77,12 +76,45 @@ pub(super) fn admit(
         }
         (true, _) => TargetRole::Replacement { of: old_id },
         (false, _) if old.target == TargetRole::Learner => TargetRole::Learner,
+        (false, _) if old.target.is_spare() => TargetRole::Spare(None),
         (false, wanted) => wanted,
     };
 
     // Members without a vote can go at once, because no majority needs them.
     let superseded = &leaving - &voters;
     Ok(Admission { target, superseded })
+}
+
+/// Returns the target role of the member `id`, to which an operator assigns a `role`.
+pub(super) fn assign(view: &ClusterView, id: u64, role: AssignedRole) -> Result<TargetRole, Error> {
+    let (voters, member) = (view.voters(), view.member(id)?);
+    if voters.contains(&id) {
+        let name = &member.name;
+        return Err(invalid(format!(
+            "{name} votes already; choose a learner, or run `raftctl members demote {name}` first"
+        )));
+    }
+
+    let of = match role {
+        AssignedRole::Learner => return Ok(TargetRole::Learner),
+        // A spare keeps the note of its takeover.
+        AssignedRole::Spare if member.target.is_spare() => return Ok(member.target),
+        AssignedRole::Spare => return Ok(TargetRole::Spare(None)),
+        AssignedRole::Replacement { of } => of,
+    };
+
+    let old = &view.member(of)?.name;
+    if !voters.contains(&of) {
+        return Err(invalid(format!(
+            "{old} has no vote to hand on; remove it with `raftctl members remove {old}`"
+        )));
+    }
+    if let Some(other) = view.replacements_of(of).find(|other| *other != id) {
+        return Err(invalid(format!(
+            "member {other} is to replace {old} already; remove or demote member {other} first"
+        )));
+    }
+    Ok(TargetRole::Replacement { of })
 }
 
 /// Fails if a member that is not `leaving` has the name or an address of a node.
@@ -127,15 +159,41 @@ mod tests {
         let founders = ["n1", "n2", "n3"].map(|name| node(name, TargetRole::Voter));
         let replacement = node("n3", TargetRole::Replacement { of: 3 });
         ClusterView {
-            version: None,
             me: 1,
             configs: vec![voters.iter().copied().collect()],
             members: (1..)
                 .zip(founders.into_iter().chain([replacement]))
                 .collect(),
-            alive: BTreeSet::new(),
-            caught_up: BTreeSet::new(),
-            acknowledging: BTreeSet::new(),
+            ..ClusterView::default()
+        }
+    }
+
+    #[test]
+    fn a_node_that_comes_back_empty_gets_the_role_that_its_member_has_now() {
+        let spare = TargetRole::Spare(None);
+        let mut view = replacing(&[1, 2, 3]);
+        view.members.insert(4, node("n4", spare));
+        let target = |name, asked, old| admit(&view, &node(name, asked), Some(old)).unwrap().target;
+
+        assert_eq!(target("n3", spare, 3), TargetRole::Replacement { of: 3 });
+        for asked in [TargetRole::Voter, TargetRole::Learner, spare] {
+            assert_eq!(target("n4", asked, 4), spare);
+        }
+    }
+
+    #[test]
+    fn only_a_member_without_a_vote_is_assigned_a_role_and_only_a_voter_is_replaced() {
+        let mut view = replacing(&[1, 2, 3]);
+        view.members.insert(5, node("n5", TargetRole::Learner));
+        let replace = |of, by| assign(&view, by, AssignedRole::Replacement { of });
+
+        assert_eq!(replace(2, 5), Ok(TargetRole::Replacement { of: 2 }));
+        assert_eq!(replace(3, 4), Ok(TargetRole::Replacement { of: 3 }));
+        assert_eq!(replace(9, 5), Err(Error::MemberNotFound { id: 9 }));
+
+        let voter_as_spare = assign(&view, 2, AssignedRole::Spare);
+        for refused in [replace(3, 2), replace(5, 5), replace(3, 5), voter_as_spare] {
+            assert!(matches!(refused, Err(Error::Invalid { .. })), "{refused:?}");
         }
     }
 

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use common::Error;
+use common::{Error, types::Takeover};
 use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
@@ -20,6 +20,7 @@ use openraft::{
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{
+    absence::Absences,
     handover::Handover,
     invalid, joint,
     notifier::Notifier,
@@ -166,6 +167,10 @@ impl Changes {
         debug_assert!(self.turn.try_lock().is_err(), "a change must have the turn");
 
         let voters = voters_after(situation, &changes);
+        assert!(
+            voters.iter().all(|id| situation.members.contains_key(id)),
+            "a node must be a learner before it votes"
+        );
         self.check_voters(situation, &voters, force).await?;
 
         // A new leader must commit an entry of its term before a change. If it has not, wait for that as a read does, and
@@ -225,6 +230,7 @@ impl Changes {
         let mut pause = CHECK_EVERY;
         // When the notifier last called each member that does not reply.
         let mut asked = BTreeMap::new();
+        let mut absences = Absences::new();
 
         loop {
             tokio::select! {
@@ -235,13 +241,17 @@ impl Changes {
                 () = tokio::time::sleep(pause) => {}
             }
 
+            // A follower counts absences, too, because it may be the next leader.
+            let mut situation = self.situation();
+            absences.observe(&self.consensus, &situation);
+
             // Look often only while this member leads and something is unsettled. Nothing wakes this task when a
             // learner has caught up.
             pause = CHECK_SETTLED_EVERY;
             if !self.consensus.leads() {
                 continue;
             }
-            let situation = self.situation();
+            situation.overdue = absences.overdue(&self.consensus, &situation);
             if !situation.is_settled() {
                 pause = CHECK_EVERY;
             }
@@ -272,7 +282,8 @@ impl Changes {
         situation: &ClusterView,
         step: &MembershipStep,
     ) -> Result<(), Error> {
-        let name = |id: &u64| situation.members.get(id).map(|info| info.name.clone());
+        situation.assert_allowed(step);
+        let name = |id: &u64| situation.members[id].name.as_str();
 
         // Only an operator may risk the quorum.
         let force = false;
@@ -307,6 +318,18 @@ impl Changes {
                 tracing::info!(id = of, name = name(of), by, "member replaced");
                 self.notifier.dismiss(situation, [*of]);
             }
+            MembershipStep::TakeOver { of, by } => {
+                let (of, by, at_ms) = (*of, *by, self.consensus.date().millis());
+                let spare = TargetRole::Spare(Some(Takeover { of, by, at_ms }));
+                let changes = vec![
+                    set_target(situation, of, spare),
+                    set_target(situation, by, TargetRole::Voter),
+                    ChangeMembers::RemoveVoters(BTreeSet::from([of])),
+                    ChangeMembers::AddVoterIds(BTreeSet::from([by])),
+                ];
+                let retain = true;
+                self.change(situation, changes, retain, force).await?;
+            }
             // Even a successful handover gives an error, which names the new leader.
             MembershipStep::HandOver => return Err(self.handover.step_down().await),
         }
@@ -332,19 +355,19 @@ pub(super) fn set(id: u64, info: MemberInfo) -> Change {
     ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))
 }
 
+/// Returns the change that gives a member another target role.
+pub(super) fn set_target(situation: &ClusterView, id: u64, target: TargetRole) -> Change {
+    let info = situation.members[&id].clone();
+    set(id, MemberInfo { target, ..info })
+}
+
 /// Returns the changes that remove a member.
 ///
 /// For a voter, they must be made without `retain`, or it would stay as a learner. A learner is removed either way.
 pub(super) fn removal(situation: &ClusterView, id: u64) -> Vec<Change> {
     // A member that was to replace it now has nobody to replace, and is to become an ordinary voter.
-    let mut changes = Vec::new();
-    for (other, info) in &situation.members {
-        if info.target == (TargetRole::Replacement { of: id }) {
-            let mut info = info.clone();
-            info.target = TargetRole::Voter;
-            changes.push(set(*other, info));
-        }
-    }
+    let to_voter = |other| set_target(situation, other, TargetRole::Voter);
+    let mut changes = Vec::from_iter(situation.replacements_of(id).map(to_voter));
 
     let removed = BTreeSet::from([id]);
     changes.push(if situation.voters().contains(&id) {

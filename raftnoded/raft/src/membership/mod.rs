@@ -11,6 +11,8 @@
 //! 3. The [`notifier`] tells the node its id. The node then takes entries, and catches up.
 //! 4. The [`plan`] finds that the learner is ready, and its promotion passes through a [`joint`] configuration.
 //!
+//! The leader begins one change by itself: a spare takes the vote of a member whose [`absence`] lasts too long.
+//!
 //! The log does not bring all news. These parts deal with members that have missed some, or have parted ways:
 //!
 //! | part | question |
@@ -19,6 +21,7 @@
 //! | [`introductions`] | How does it prove to an outdated member that it has joined? |
 //! | [`neighbours`] | Does a second cluster run beside this one? |
 
+mod absence;
 mod admission;
 pub(crate) mod changes;
 pub(crate) mod handover;

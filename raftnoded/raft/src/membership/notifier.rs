@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::Error;
+use common::{Error, protocol::Since};
 use raftnoded_base::tls::Keys;
 
 use super::{
@@ -90,7 +90,8 @@ impl Notifier {
         let found = identify(keys, address, expected, Timeouts::CALL);
         let found = found.await.node();
         if !found.is_ok_and(|node| {
-            node.state == NodeState::Waiting && node.incarnation == info.incarnation
+            matches!(node.state, NodeState::Waiting | NodeState::WaitingAsSpare)
+                && node.incarnation == info.incarnation
         }) {
             return;
         }
@@ -158,6 +159,22 @@ impl Notifier {
                 }
             });
         }
+    }
+
+    /// Fails unless every member can read a membership that has a spare.
+    pub(super) fn check_roles_allowed(&self) -> Result<(), Error> {
+        let needed = Since::RELEASE_7.level;
+        if self.consensus.has_level(needed) {
+            return Ok(());
+        }
+
+        // A new cluster reaches the level by itself, a moment after its first election.
+        if self.required.get() >= needed {
+            let what = "the feature level is being raised".to_owned();
+            return Err(Error::ChangeInProgress { what });
+        }
+        let reason = format!("spares and replacements by a learner need feature level {needed}");
+        Err(Error::UpgradeRequired { reason })
     }
 
     /// Makes a node that joins promise the feature level of the cluster, as the members did for the

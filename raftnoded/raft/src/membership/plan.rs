@@ -7,11 +7,13 @@
 //! - A replacement that has caught up gets its vote in the step that removes the old member. If that is the leader, it
 //!   hands leadership over before.
 //! - All other learners that have caught up are promoted together.
+//! - Last, a spare takes the vote of a member that has been [away](super::absence) for too long. The two swap their
+//!   target roles in the entry that begins the change, so the next leader only has a joint configuration to end.
 //!
 //! So no step needs more members than the memberships before and after it. For example, 1 and 2 are a majority all the
 //! way from {1, 2, 3} to {1, 2, 4}. They would be no majority of {1, 2, 3, 4}.
 //!
-//! A promotion or a replacement waits if no majority of the voters after it would acknowledge entries.
+//! A step waits if no majority of the voters after it would acknowledge entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +22,7 @@ use common::Error;
 use crate::types::{LogId, MemberInfo, TargetRole, majority::quorum};
 
 /// The leader's view of the members.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ClusterView {
     /// The log entry with the membership. A change fails if there is another one by then.
     pub(super) version: Option<LogId>,
@@ -30,13 +32,15 @@ pub(super) struct ClusterView {
     pub(super) configs: Vec<BTreeSet<u64>>,
     /// The voters and the learners.
     pub(super) members: BTreeMap<u64, MemberInfo>,
-    /// The members that have replied lately, and the leader.
+    /// The members that have replied lately and have not lost their logs, and the leader.
     pub(super) alive: BTreeSet<u64>,
     /// The other members whose logs are nearly as long as the leader's. A learner needs this to get a vote.
     pub(super) caught_up: BTreeSet<u64>,
     /// The members that count for a quorum: they store entries in time, and their disks have room. This may include the
     /// leader.
     pub(super) acknowledging: BTreeSet<u64>,
+    /// The voters that have been away for so long that a spare may take over.
+    pub(super) overdue: BTreeSet<u64>,
 }
 
 /// What the leader does next.
@@ -48,6 +52,8 @@ pub(super) enum MembershipStep {
     Promote { ids: BTreeSet<u64> },
     /// Removes the member `of`, and makes its replacement `by` a voter.
     Replace { of: u64, by: u64 },
+    /// Makes the spare `by` a voter, and the voter `of` a spare.
+    TakeOver { of: u64, by: u64 },
     /// Hands leadership over, because the next step removes the leader, or it has no vote.
     HandOver,
 }
@@ -63,12 +69,13 @@ impl ClusterView {
         voters.intersection(&self.acknowledging).count() >= quorum(voters.len())
     }
 
-    /// Returns whether all members are voters and reply. Then there is nothing to do.
+    /// Returns whether all members have their target roles and reply. Then there is nothing to do.
     pub(super) fn is_settled(&self) -> bool {
         let voters = self.voters();
         self.configs.len() == 1
             && self.members.iter().all(|(id, info)| {
-                info.target == TargetRole::Voter && voters.contains(id) && self.alive.contains(id)
+                let has_role = info.target.is_to_vote() == voters.contains(id);
+                has_role && self.replaced_by(*id).is_none() && self.alive.contains(id)
             })
     }
 
@@ -82,14 +89,10 @@ impl ClusterView {
 
     /// Returns the next step, unless there is none or it must wait.
     pub(super) fn next(&self) -> Option<MembershipStep> {
-        // Finish a joint configuration. The members that lose their vote stay if all of them are being demoted.
+        // Finish a joint configuration. The members that lose their vote stay if all of them are to be learners or spares.
         if self.configs.len() > 1 {
             let leaving = self.leaving();
-            let is_demoted = |id| {
-                self.members
-                    .get(id)
-                    .is_some_and(|info| info.target == TargetRole::Learner)
-            };
+            let is_demoted = |id: &u64| !self.members[id].target.is_to_vote();
             let stay = !leaving.is_empty() && leaving.iter().all(is_demoted);
             return Some(MembershipStep::Finish { stay });
         }
@@ -100,7 +103,9 @@ impl ClusterView {
             return Some(MembershipStep::HandOver);
         }
 
-        self.next_replacement().or_else(|| self.next_promotion())
+        self.next_replacement()
+            .or_else(|| self.next_promotion())
+            .or_else(|| self.next_takeover())
     }
 
     /// Returns the old member that is being replaced by the member `id`. If 4 is to replace 3, `replaced_by(4)` is 3.
@@ -111,6 +116,22 @@ impl ClusterView {
             TargetRole::Replacement { of } if self.members.contains_key(&of) => Some(of),
             _ => None,
         }
+    }
+
+    /// Returns the members that are to replace the member `old`.
+    pub(super) fn replacements_of(&self, old: u64) -> impl Iterator<Item = u64> {
+        let ids = self.members.keys().copied();
+        ids.filter(move |id| self.replaced_by(*id) == Some(old))
+    }
+
+    /// Returns the spares that have caught up, and would count for a quorum.
+    pub(super) fn ready_spares(&self) -> impl Iterator<Item = u64> {
+        let spares = self
+            .members
+            .iter()
+            .filter(|(_, info)| info.target.is_spare());
+        let ids = spares.map(|(id, _)| *id);
+        ids.filter(|id| self.is_ready_to_vote(*id) && self.acknowledging.contains(id))
     }
 
     fn is_ready_to_vote(&self, id: u64) -> bool {
@@ -153,7 +174,7 @@ impl ClusterView {
     fn next_promotion(&self) -> Option<MembershipStep> {
         let voters = self.voters();
         let waiting = self.members.iter().filter(|(id, info)| {
-            let is_to_vote = info.target != TargetRole::Learner && self.replaced_by(**id).is_none();
+            let is_to_vote = info.target.is_to_vote() && self.replaced_by(**id).is_none();
             is_to_vote && !voters.contains(id) && self.is_ready_to_vote(**id)
         });
         let ready = BTreeSet::from_iter(waiting.map(|(id, _)| *id));
@@ -165,12 +186,61 @@ impl ClusterView {
         let is_possible =
             |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&voters_with(ids));
         let ids = [ready, acknowledging].into_iter().find(is_possible)?;
-
-        debug_assert!(
-            ids.is_subset(&self.caught_up),
-            "a member must catch up before it votes"
-        );
         Some(MembershipStep::Promote { ids })
+    }
+
+    /// Returns the takeover of the first voter that is overdue.
+    fn next_takeover(&self) -> Option<MembershipStep> {
+        // A change that an operator has begun comes first. A newcomer that is down must not hold up all others, though.
+        let voters = self.voters();
+        let mut learners = self.members.iter().filter(|(id, _)| !voters.contains(id));
+        if learners.any(|(id, info)| info.target.is_to_vote() && self.alive.contains(id)) {
+            return None;
+        }
+
+        let mut overdue = self.overdue.iter().copied();
+        let of = overdue.find(|id| self.replacements_of(*id).next().is_none())?;
+        let by = self.ready_spares().next()?;
+
+        // The joint configuration needs both majorities. The new one follows from the old one, because the spare counts.
+        self.majority_acknowledges(&voters)
+            .then_some(MembershipStep::TakeOver { of, by })
+    }
+
+    /// Panics if a step would give a vote to a member that must not have one.
+    pub(super) fn assert_allowed(&self, step: &MembershipStep) {
+        let voters = self.voters();
+        let (newcomers, is_takeover) = match step {
+            MembershipStep::Finish { .. } | MembershipStep::HandOver => return,
+            MembershipStep::Promote { ids } => (ids.clone(), false),
+            MembershipStep::Replace { by, .. } => (BTreeSet::from([*by]), false),
+            MembershipStep::TakeOver { of, by } => {
+                debug_assert!(
+                    voters.contains(of) && !self.alive.contains(of),
+                    "only an absent voter loses its vote"
+                );
+                (BTreeSet::from([*by]), true)
+            }
+        };
+
+        assert_eq!(
+            self.configs.len(),
+            1,
+            "a change must end before the next begins"
+        );
+        for id in newcomers.difference(&voters) {
+            assert!(
+                self.caught_up.contains(id),
+                "a member must catch up before it votes"
+            );
+            let target = self.members[id].target;
+            let may_vote = if is_takeover {
+                target.is_spare()
+            } else {
+                target.is_to_vote()
+            };
+            debug_assert!(may_vote, "a {target:?} gets no vote by {step:?}");
+        }
     }
 
     pub(super) fn member(&self, id: u64) -> Result<&MemberInfo, Error> {
@@ -186,6 +256,7 @@ mod tests {
 
     /// Applies a step. If the leader dies in the middle, a joint configuration remains.
     fn apply(situation: &mut ClusterView, step: &MembershipStep, die_in_the_middle: bool) {
+        situation.assert_allowed(step);
         let before = situation.voters();
         let mut after = before.clone();
         match step {
@@ -207,6 +278,12 @@ mod tests {
                     situation.members.remove(of);
                 }
             }
+            MembershipStep::TakeOver { of, by } => {
+                after.insert(*by);
+                after.remove(of);
+                situation.members.insert(*by, info(TargetRole::Voter));
+                situation.members.insert(*of, info(SPARE));
+            }
             MembershipStep::HandOver => {
                 let mut others = before.intersection(&situation.alive);
                 let other = others.find(|id| **id != situation.me);
@@ -215,6 +292,7 @@ mod tests {
             }
         }
         situation.configs = vec![before.clone(), after.clone()];
+        situation.overdue.retain(|id| after.contains(id));
         if die_in_the_middle {
             let others = before.union(&after).copied();
             let other = others.filter(|id| situation.alive.contains(id)).last();
@@ -222,9 +300,12 @@ mod tests {
             return;
         }
         let leaving = situation.leaving();
-        situation.members.retain(|id, _| !leaving.contains(id));
+        let stays = |id: &u64, info: &MemberInfo| !leaving.contains(id) || info.target.is_spare();
+        situation.members.retain(|id, info| stays(id, info));
         situation.configs = vec![after];
     }
+
+    const SPARE: TargetRole = TargetRole::Spare(None);
 
     fn info(target: TargetRole) -> MemberInfo {
         MemberInfo {
@@ -237,19 +318,17 @@ mod tests {
         let target = prop_oneof![
             3 => Just(TargetRole::Voter),
             1 => Just(TargetRole::Learner),
+            2 => Just(SPARE),
             1 => (1..=6_u64).prop_map(|of| TargetRole::Replacement { of }),
         ];
         let each = (target, any::<bool>(), any::<bool>(), any::<bool>());
         proptest::collection::vec(each, 2..=6).prop_map(|all| {
             let mut voters = BTreeSet::new();
             let mut situation = ClusterView {
-                version: None,
                 me: 1,
-                configs: Vec::new(),
-                members: BTreeMap::new(),
                 alive: BTreeSet::from([1]),
-                caught_up: BTreeSet::new(),
                 acknowledging: BTreeSet::from([1]),
+                ..ClusterView::default()
             };
             for (id, (mut target, votes, alive, caught_up)) in (1..).zip(all) {
                 if votes || id == 1 {
@@ -265,12 +344,13 @@ mod tests {
                 // A demotion changes target role and vote together, and no member replaces itself.
                 let is_voter = voters.contains(&id);
                 if target == (TargetRole::Replacement { of: id })
-                    || is_voter && target == TargetRole::Learner
+                    || is_voter && !target.is_to_vote()
                 {
                     target = TargetRole::Voter;
                 }
                 situation.members.insert(id, info(target));
             }
+            situation.overdue = &voters - &situation.alive;
             situation.configs.push(voters);
             situation
         })
@@ -319,7 +399,17 @@ mod tests {
             alive: BTreeSet::from([1, 2, 3, 4]),
             caught_up: BTreeSet::from([4]),
             acknowledging: BTreeSet::from([1, 2, 3, 4]),
+            overdue: BTreeSet::new(),
         }
+    }
+
+    /// Like [`three`], but the third voter has been away for too long.
+    fn third_is_overdue(fourth: TargetRole) -> ClusterView {
+        let mut situation = three(fourth);
+        situation.alive.remove(&3);
+        situation.acknowledging.remove(&3);
+        situation.overdue.insert(3);
+        situation
     }
 
     /// The steps until there is nothing left to do.
@@ -358,8 +448,12 @@ mod tests {
     }
 
     #[test]
-    fn after_an_interrupted_change_only_a_demoted_member_stays() {
-        for (target, stay) in [(TargetRole::Learner, true), (TargetRole::Voter, false)] {
+    fn after_an_interrupted_change_only_a_learner_or_a_spare_stays() {
+        for (target, stay) in [
+            (TargetRole::Learner, true),
+            (SPARE, true),
+            (TargetRole::Voter, false),
+        ] {
             let mut situation = three(target);
             situation.configs.insert(0, [1, 2, 3, 4].into());
             assert_eq!(situation.leaving(), [4].into());
@@ -404,6 +498,42 @@ mod tests {
     }
 
     #[test]
+    fn only_a_spare_that_counts_takes_over_and_only_from_an_overdue_voter() {
+        let takeover = MembershipStep::TakeOver { of: 3, by: 4 };
+        assert_eq!(steps(third_is_overdue(SPARE)), [takeover]);
+        assert_eq!(third_is_overdue(TargetRole::Learner).next(), None);
+
+        let obstacles: [fn(&mut ClusterView); 4] = [
+            |situation| situation.overdue.clear(),
+            |situation| situation.caught_up.clear(),
+            |situation| situation.acknowledging = [1, 2].into(),
+            |situation| situation.acknowledging = [1, 4].into(),
+        ];
+        for obstacle in obstacles {
+            let mut situation = third_is_overdue(SPARE);
+            obstacle(&mut situation);
+            assert_eq!(situation.next(), None, "{situation:?}");
+        }
+    }
+
+    #[test]
+    fn a_takeover_waits_for_the_change_of_an_operator() {
+        let takes_over = |newcomer, is_up| {
+            let mut situation = third_is_overdue(SPARE);
+            situation.members.insert(5, info(newcomer));
+            if is_up {
+                situation.alive.insert(5);
+            }
+            situation.next().is_some()
+        };
+
+        assert!(!takes_over(TargetRole::Voter, true));
+        assert!(!takes_over(TargetRole::Replacement { of: 3 }, false));
+        assert!(takes_over(TargetRole::Voter, false));
+        assert!(takes_over(TargetRole::Learner, true));
+    }
+
+    #[test]
     fn a_leader_hands_over_before_it_is_replaced() {
         let promote = |id| MembershipStep::Promote { ids: [id].into() };
         let replace = |by| MembershipStep::Replace { of: 1, by };
@@ -421,6 +551,7 @@ mod tests {
             alive: BTreeSet::from([1, 2]),
             caught_up: BTreeSet::from([2]),
             acknowledging: BTreeSet::from([1, 2]),
+            overdue: BTreeSet::new(),
         };
         assert_eq!(
             steps(alone),

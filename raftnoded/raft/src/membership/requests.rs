@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | an operator | add a node, perhaps in the place of a member | [`Requests::add_member`] |
 //! | an operator | promote or demote a member, or change its addresses | [`Requests::set_member`] |
+//! | an operator | make a learner a spare or a replacement | [`Requests::assign_role`] |
 //! | an operator | remove a member | [`Requests::remove_member`] |
 //! | a new node | join | [`Requests::join`] |
 //! | a member that has moved | note its addresses | [`Requests::update_addresses`] |
@@ -18,15 +19,15 @@ use std::{collections::BTreeSet, sync::Arc};
 use common::{
     Client, ClientConfig, Error,
     token::{Token, TokenKind},
-    types::{AddMemberRequest, Member, SetMemberRequest},
+    types::{AddMemberRequest, AssignRoleRequest, Member, SetMemberRequest},
 };
 use futures::future::join_all;
 use openraft::ChangeMembers;
 use raftnoded_base::tls::Keys;
 
 use super::{
-    admission::{Admission, admit},
-    changes::{Changes, removal, set},
+    admission::{Admission, admit, assign},
+    changes::{Changes, removal, set, set_target},
     invalid,
     notifier::Notifier,
     unavailable, unknown,
@@ -87,6 +88,34 @@ impl Requests {
     pub async fn set_member(&self, request: &SetMemberRequest) -> Result<Member, Error> {
         self.edit(request).await?;
         self.changed_member(request.id)
+    }
+
+    /// Makes a member without a vote a plain learner, a spare or a replacement.
+    pub async fn assign_role(&self, request: AssignRoleRequest) -> Result<Member, Error> {
+        let AssignRoleRequest { id, role } = request;
+        let what = format!("member {id} is being changed");
+        let _turn = self.changes.turn(what).await?;
+
+        // A new leader may not have applied the feature level yet.
+        self.consensus.confirm_leadership().await?;
+        self.notifier.check_roles_allowed()?;
+
+        let situation = self.changes.situation();
+        let target = assign(&situation, id, role)?;
+        let changes = vec![set_target(&situation, id, target)];
+        let (retain, force) = (true, false);
+        self.changes
+            .change(&situation, changes, retain, force)
+            .await?;
+
+        tracing::info!(id, role = ?target, "member changed");
+        self.changes.reconcile_soon();
+        self.changed_member(id)
+    }
+
+    /// Returns the spares that could take a vote now. Only the leader knows any.
+    pub fn ready_spares(&self) -> Vec<u64> {
+        self.changes.situation().ready_spares().collect()
     }
 
     /// Removes a member, and returns it as it was.
@@ -152,7 +181,7 @@ impl Requests {
         // A promotion only sets the target role, because the member must catch up first. A demotion takes effect at once.
         let mut loses_vote = false;
         match request.voter {
-            Some(true) if info.target == TargetRole::Learner => info.target = TargetRole::Voter,
+            Some(true) if !info.target.is_to_vote() => info.target = TargetRole::Voter,
             Some(false) => {
                 info.target = TargetRole::Learner;
                 loses_vote = situation.voters().contains(&id);
@@ -244,6 +273,9 @@ impl Requests {
                 message: format!("{error}; give the node its own name and addresses"),
             },
             Err(Error::UpgradeBlocked { reason }) => Reply::Refused { message: reason },
+            Err(error @ Error::UpgradeRequired { .. }) => Reply::Refused {
+                message: error.to_string(),
+            },
             Err(error) => later(error.to_string()),
         }
     }
@@ -370,7 +402,7 @@ impl Requests {
         // Only a waiting node can be added. For all others, say what the operator can do.
         let name = &node.name;
         match &node.state {
-            NodeState::Waiting => Ok((address.to_owned(), node)),
+            NodeState::Waiting | NodeState::WaitingAsSpare => Ok((address.to_owned(), node)),
             NodeState::Starting => {
                 unavailable(address, format!("{name} has not started yet; try again"))
             }
@@ -431,9 +463,13 @@ impl Requests {
         }
 
         // Decide its target role, and which members it supersedes.
-        let wanted = match stays_learner || node.learner {
-            true => TargetRole::Learner,
-            false => TargetRole::Voter,
+        let wanted = if stays_learner || node.learner {
+            TargetRole::Learner
+        } else if node.state == NodeState::WaitingAsSpare {
+            self.notifier.check_roles_allowed()?;
+            TargetRole::Spare(None)
+        } else {
+            TargetRole::Voter
         };
         let mut info = MemberInfo {
             name: node.name,
@@ -444,7 +480,7 @@ impl Requests {
             key: node.key,
         };
         let Admission { target, superseded } = admit(&situation, &info, replaced)?;
-        debug_assert!(
+        assert!(
             superseded.is_disjoint(&situation.voters()),
             "adding a node must remove no voter"
         );

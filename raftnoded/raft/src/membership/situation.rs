@@ -1,6 +1,6 @@
 //! Collects what the leader knows of its members, for the [`plan`](super::plan).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftnoded_base::process::disk::Level;
 
@@ -22,8 +22,8 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
 
     let replies = |id: &u64| {
         let since = consensus.peers().since_reply(*id);
-        *id == consensus.node_id()
-            || since.is_some_and(|since| since < consensus.timeouts().silence())
+        let is_recent = since.is_some_and(|since| since < consensus.timeouts().silence());
+        *id == consensus.node_id() || (is_recent && !consensus.peers().has_lost_log(*id, term))
     };
     let has_caught_up = |id: &u64| {
         let matched = consensus.peers().matched(*id, term);
@@ -37,6 +37,7 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
         alive: members.keys().copied().filter(replies).collect(),
         caught_up: members.keys().copied().filter(has_caught_up).collect(),
         acknowledging: replication.acknowledging(Level::Low),
+        overdue: BTreeSet::new(),
         members,
     };
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use common::{
     protocol::Terms,
     token::KeyHash,
-    types::{Leader, Member},
+    types::{Leader, Member, Takeover},
 };
 use raftnoded_state::state_machine::{self, Position};
 use serde::{Deserialize, Serialize};
@@ -86,10 +86,10 @@ impl MemberInfo {
             id,
             name: self.name.clone(),
             voter,
-            stays_learner: self.target == TargetRole::Learner,
+            stays_learner: !self.target.is_to_vote(),
             replaces: match self.target {
                 TargetRole::Replacement { of } => Some(of),
-                TargetRole::Voter | TargetRole::Learner => None,
+                TargetRole::Voter | TargetRole::Learner | TargetRole::Spare(_) => None,
             },
             client_address: self.client_address.clone(),
             peer_address: self.peer_address.clone(),
@@ -117,6 +117,20 @@ pub enum TargetRole {
     Replacement { of: u64 },
     /// Receives the log and does not vote.
     Learner,
+    /// A learner that takes the vote of a voter that stays away. That member becomes a spare, and notes the takeover
+    /// here. It needs feature level 6.
+    Spare(Option<Takeover>),
+}
+
+impl TargetRole {
+    /// Returns whether the member votes once it has caught up.
+    pub fn is_to_vote(self) -> bool {
+        matches!(self, Self::Voter | Self::Replacement { .. })
+    }
+
+    pub fn is_spare(self) -> bool {
+        matches!(self, Self::Spare(_))
+    }
 }
 
 openraft::declare_raft_types!(

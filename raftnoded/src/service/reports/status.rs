@@ -76,6 +76,9 @@ impl StatusReport {
             details.differing = replica.raft.verdicts().differing();
             details.disputing = replica.raft.verdicts().disputing();
             details.next_voters = replica.consensus.next_voters().unwrap_or_default();
+            details.spares = replica.consensus.spares();
+            details.ready_spares = replica.raft.requests().ready_spares();
+            details.takeover = replica.consensus.takeover();
             details.dead_tokens.clone_from(&replica.dead_tokens);
         }
         details

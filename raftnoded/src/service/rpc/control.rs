@@ -13,11 +13,11 @@ use common::{
         ShipLog, Shipped, StorageCheck,
     },
     types::{
-        Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Leader,
-        Member, MemberStatus, OpenBackupReply, OpenBackupRequest, ReadBackupReply,
-        ReadBackupRequest, RemoveMemberRequest, RestorablePeriod, SetLogLevelRequest,
-        SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply, VerifyBackupReply,
-        VerifyBackupRequest,
+        Activity, ActivityRequest, AddMemberRequest, AssignRoleRequest, BackupFile,
+        CloseBackupRequest, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest,
+        ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, RestorablePeriod,
+        SetLogLevelRequest, SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply,
+        VerifyBackupReply, VerifyBackupRequest,
     },
 };
 
@@ -141,6 +141,10 @@ impl Control for Allowed {
 
     async fn set_member(self, _: Context, request: SetMemberRequest) -> Result<Member, Error> {
         self.raft()?.requests().set_member(&request).await
+    }
+
+    async fn assign_role(self, _: Context, request: AssignRoleRequest) -> Result<Member, Error> {
+        self.raft()?.requests().assign_role(request).await
     }
 
     async fn remove_member(

@@ -1,6 +1,10 @@
 //! The rules of the service [`Control`](common::protocol::Control): requests to a member itself.
 
-use common::{Error, protocol::ControlRequest, types::Grant};
+use common::{
+    Error,
+    protocol::ControlRequest,
+    types::{AssignedRole, Grant},
+};
 
 use super::{
     Audit,
@@ -72,6 +76,13 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
                 ..audited_operation(Audit::before("change member", request.id))
             }
         }
+        ControlRequest::AssignRole { request } => audited_operation(match request.role {
+            AssignedRole::Learner => Audit::before("make learner", request.id),
+            AssignedRole::Spare => Audit::before("make spare", request.id),
+            AssignedRole::Replacement { of } => {
+                Audit::before("replace member", format!("{of} by {}", request.id))
+            }
+        }),
         ControlRequest::RemoveMember { request } => {
             audited_operation(Audit::before("remove member", request.id))
         }

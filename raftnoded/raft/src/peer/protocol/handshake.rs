@@ -348,6 +348,8 @@ pub enum NodeState {
         /// The highest id ever used.
         highest_id: u64,
     },
+    /// Waits to be added as a spare.
+    WaitingAsSpare,
 }
 
 impl Wire for Hello {
