@@ -139,7 +139,7 @@ impl Client {
             };
 
             if control.protocol < since.protocol {
-                let reason = format!("the member at {} runs an older release", leader.address);
+                let reason = "the leader runs an older release".to_owned();
                 return Err(Error::UpgradeRequired { reason });
             }
 

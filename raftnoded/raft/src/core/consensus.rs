@@ -315,6 +315,24 @@ impl Consensus {
         true
     }
 
+    /// Returns the ids of the spares.
+    pub fn spares(&self) -> Vec<u64> {
+        let latest = self.server_state().membership_config;
+        let spares = latest.nodes().filter(|(_, info)| info.target.is_spare());
+        spares.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the last takeover that a spare has noted. One counts when its joint configuration has ended.
+    pub fn takeover(&self) -> Option<Takeover> {
+        let latest = self.server_state().membership_config;
+        let noted = latest.nodes().filter_map(|(_, info)| match info.target {
+            TargetRole::Spare(takeover) => takeover,
+            _ => None,
+        });
+        let ended = noted.filter(|takeover| latest.voter_ids().all(|id| id != takeover.of));
+        ended.max_by_key(|takeover| takeover.at_ms)
+    }
+
     /// Returns the highest member id in the log, even if that member is removed or not committed yet.
     pub(crate) fn highest_id(&self) -> u64 {
         let latest = self.server_state().membership_config;
