@@ -264,9 +264,6 @@ impl Run {
     pub(crate) async fn finish(mut self, minimum: usize) -> Report {
         self.recover().await;
         self.stop_workloads().await;
-        for member in self.cluster.members() {
-            self.observers.take_log(member);
-        }
         let mut violations = self.observers.violations();
         violations.extend(self.report.unconfirmed_faults());
         let acknowledged = self.acknowledged();

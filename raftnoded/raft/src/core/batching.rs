@@ -46,7 +46,7 @@ use raftnoded_base::{
     limits::BATCH_BYTES,
     process::{deadline, gather::gather, tasks},
 };
-use raftnoded_state::state_machine::{self, Class, Interpreter, Refusal};
+use raftnoded_state::state_machine::{self, Class, Interpreter};
 use tokio::sync::{mpsc, oneshot};
 
 use super::scripted::Rehearsals;
@@ -541,11 +541,11 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
         .map(|write| (write.command.clone(), write.interpreter.take()));
     let mut entries = rehearsals.run(drafts.collect()).await.map(Vec::into_iter);
 
-    // The results belong to the writes with scripts, in order. The rehearsal may have ended before the last of them.
+    // The results belong to the writes with scripts, in order.
     for (mut write, has_scripts) in mem::take(batch).into_iter().zip(scripted) {
         if has_scripts {
             let rehearsed = match &mut entries {
-                Ok(entries) => entries.next().unwrap_or(Err(Refusal::Misplaced)),
+                Ok(entries) => entries.next().expect("a result for each script"),
                 Err(error) => {
                     write.caller.answer(Err(error.clone()));
                     continue;
@@ -598,6 +598,7 @@ async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) -> impl Future<Ou
         let responder = Responder::new(write.caller, &unfinished);
         entries.push((Proposal(command), Some(responder)));
     }
+    assert!(shared.is_empty(), "each entry must have its own bytes");
 
     // An error needs no handling: the responders are dropped, which wakes their callers.
     let _ = raft.write_many(entries).await;

@@ -99,7 +99,7 @@ impl Failover {
     pub(crate) async fn watch_leader_process(self: Arc<Self>) {
         let mut metrics = self.consensus.server_metrics().clone();
         loop {
-            // Wait until this member follows another one.
+            // Wait until this member follows another one. The metrics name a leader at once, but its vote only after the sync.
             let (leader, vote) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.current_leader, metrics.vote)
@@ -294,13 +294,12 @@ impl Failover {
                 let metrics = metrics.borrow_watched();
                 (metrics.vote, metrics.membership_config.clone())
             };
-            let is_voter = membership.voter_ids().any(|id| id == own_id);
             let (own_last, committed) = {
                 let data = raft.data_metrics();
                 let data = data.borrow_watched();
                 (data.last_log, data.local_committed)
             };
-            if !is_voter || is_settled(own_id, dead_vote, &vote, committed) {
+            if is_settled(own_id, dead_vote, &vote, committed) {
                 return;
             }
 
@@ -332,7 +331,7 @@ impl Failover {
                 first_turn + TURN.max(timeouts.allowance()) * ahead
             };
 
-            // Run if the turn has come.
+            // Run if the turn has come. openraft ignores that on a member without a vote.
             let wake_at = if Instant::now() < own_turn {
                 own_turn
             } else {

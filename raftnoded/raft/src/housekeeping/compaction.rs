@@ -123,20 +123,17 @@ impl Compactor {
     }
 
     /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
-    fn purgeable(&self, retain: u64) -> Option<u64> {
+    pub(super) fn purgeable(&self, retain: u64) -> Option<u64> {
         let last_in_snapshot = self.consensus.progress().durable().checked_sub(1);
         let last_not_retained = self.consensus.log().purgeable(retain);
         last_not_retained.min(last_in_snapshot)
     }
 
     /// Requests a purge up to an index. Returns whether there was anything left to purge.
-    async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
-        let Some(upto) = upto else {
+    pub(super) async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
+        let Some(upto) = upto.filter(|upto| Some(*upto) > self.consensus.purged()) else {
             return Ok(false);
         };
-        if self.consensus.purged() >= Some(upto) {
-            return Ok(false);
-        }
 
         self.consensus.purge_log(upto).await?;
         Ok(true)

@@ -195,7 +195,7 @@ impl Reclaimer {
             let applied = self.consensus.applied();
             let size = self.consensus.engine().persist_bytes();
             if self.consensus.free_space().disk().spare() == 0 {
-                self.shorten_log(durable).await;
+                self.shorten_log().await;
             }
 
             // Skip the pass if it cannot gain anything, or if its new files do not fit. `gain` is the log that a
@@ -338,21 +338,11 @@ impl Reclaimer {
     }
 
     /// Purges most of the log that is kept for members that lag. No other space can be freed without writing a file.
-    async fn shorten_log(&self, durable: u64) {
-        let upto = self
-            .consensus
-            .log()
-            .purgeable(self.consensus.settings().compaction.retain / 4);
-        if let Some(upto) = upto.min(durable.checked_sub(1))
-            && self
-                .consensus
-                .log()
-                .purged()
-                .is_none_or(|it| it.index < upto)
-        {
-            // It fails only if consensus has stopped.
-            let _ = self.consensus.purge_log(upto).await;
-        }
+    async fn shorten_log(&self) {
+        let upto = self.compactor.purgeable(self.consensus.log_retain() / 4);
+
+        // It fails only if consensus has stopped.
+        let _ = self.compactor.purge(upto).await;
     }
 
     /// Takes a snapshot, after which the log is purged, and compacts the store.

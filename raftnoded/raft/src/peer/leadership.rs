@@ -411,10 +411,11 @@ impl Elections {
     fn elected(&mut self, leader: LeaderTerm, former_heard: Option<Instant>, now: Instant) {
         let missed_since = self.leaderless_since.take().unwrap_or(now);
         let former = self.last_leader.replace(leader);
+        let former_term = former.map_or(0, |former| former.term);
+        debug_assert!(former_term <= leader.term, "a term must never fall");
 
-        // A leader that is already listed needed no election. If it was missed for a while, count only that time.
-        let listed_term = self.list.back().map_or(0, |(election, _)| election.term);
-        if former == Some(leader) || leader.term <= listed_term {
+        // A term that is already listed needed no election. If its leader was missed for a while, count only that time.
+        if former_term == leader.term {
             self.totals.leaderless += now.saturating_duration_since(missed_since);
             return;
         }

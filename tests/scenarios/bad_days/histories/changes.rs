@@ -176,18 +176,10 @@ impl History {
 
     /// Returns the id that the leader lists for a machine.
     pub(super) async fn id_of(&mut self, index: usize) -> Checked<u64> {
-        let began = Instant::now();
-        while began.elapsed() < PATIENCE {
-            if let Some((_, leader)) = self.leader().await {
-                let name = self.cluster.members()[index].name();
-                let member = leader.members.iter().find(|member| member.name == name);
-                return Ok(member.expect("a voter is listed").id);
-            }
-            self.pass(TICK).await?;
-        }
-
-        let promise = "a majority of the newest voters elects";
-        Err(self.explain(promise, "there is no leader").await)
+        let leader = self.await_leader().await?;
+        let name = self.cluster.members()[index].name();
+        let member = leader.members.iter().find(|member| member.name == name);
+        Ok(member.expect("a voter is listed").id)
     }
 
     /// Starts the newcomer with an empty disk, and lets the operator send the request.
@@ -211,14 +203,24 @@ impl History {
     }
 
     pub(super) fn start_empty(&mut self, index: usize, waits: bool, has_namesake: bool) {
-        let others = self.voters.iter().filter(|voter| **voter != index);
-        let peers = others.map(|voter| self.cluster.members()[*voter].peer());
-        let peers = Vec::from_iter(peers).join(",");
+        let peers = self.peers_beside(index);
         let flags: &[&str] = match (waits, has_namesake) {
             (true, _) => &["--wait"],
             (false, false) => &["--join", &peers],
             (false, true) => &["--rejoin", "--join", &peers],
         };
+        self.start_with(index, flags);
+    }
+
+    /// Returns the peer addresses of the other voters, for `--join`.
+    pub(super) fn peers_beside(&self, index: usize) -> String {
+        let others = self.voters.iter().filter(|voter| **voter != index);
+        let peers = others.map(|voter| self.cluster.members()[*voter].peer());
+        Vec::from_iter(peers).join(",")
+    }
+
+    /// Starts a node with the settings of the plan, and the `flags` that say how it joins.
+    pub(super) fn start_with(&mut self, index: usize, flags: &[&str]) {
         tell(format_args!("n{} gets {}", index + 1, flags[0]));
 
         let member = self.cluster.member(index);

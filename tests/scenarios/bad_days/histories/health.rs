@@ -50,15 +50,17 @@ impl History {
             return Ok(());
         }
         let voters = members.iter().filter(|member| member.voter).count();
-        let mut voters_up = 0;
-        for member in members.iter().filter(|member| member.voter) {
-            voters_up += usize::from(self.is_up(member, &running).await);
+        let (mut voters_up, mut is_all_well) = (0, true);
+        for member in &members {
+            let is_up = self.is_up(member, &running).await;
+            voters_up += usize::from(is_up && member.voter);
+            is_all_well &= member.stays_learner || (is_up && member.voter);
         }
 
         for (index, (is_healthy, tolerates)) in claims {
             let claim = if tolerates > voters_up.saturating_sub(quorum(voters)) {
                 format!("that it tolerates {tolerates} failures")
-            } else if is_healthy && voters_up < members.len() {
+            } else if is_healthy && !is_all_well {
                 format!("that all is well with {} members", members.len())
             } else {
                 continue;

@@ -30,10 +30,10 @@ const GRACE: Duration = Duration::from_secs(10);
 /// A copy of the data directory of a machine.
 #[derive(Clone)]
 pub(super) struct Image {
-    machine: usize,
-    path: PathBuf,
+    pub(super) machine: usize,
+    pub(super) path: PathBuf,
     /// The names of the voters at that time.
-    voters: String,
+    pub(super) voters: String,
 }
 
 impl History {
@@ -107,6 +107,7 @@ impl History {
         if self.rng.random_ratio(2, 3) {
             self.isolate(index);
             self.pass_up_to(Duration::from_secs(3)).await?;
+            self.write_beside(index).await;
             let is_leading = write_at(self.cluster.address(index), "image/early").await;
             if is_leading.is_ok() && self.rng.random() {
                 offspring = self.grow_an_image(index).await?;

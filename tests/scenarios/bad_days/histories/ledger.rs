@@ -1,7 +1,7 @@
 //! A light load that remembers which writes were acknowledged, and the check that none of them is lost.
 //!
-//! Each write has its own key and goes to one chosen member. The client library would look for other members by itself,
-//! and could find one that is known to run from an old image.
+//! Each write has its own key and goes to one chosen member. The writes of the client library, which looks for members
+//! by itself, come from the step with [`decoys`](super::decoys).
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -21,16 +21,19 @@ impl History {
         self.machine(index).ending().is_none()
     }
 
-    /// Returns the voters that run with their own data.
+    /// Returns the voters that run with their own data, and reach the others.
     pub(super) fn running_voters(&self) -> BTreeSet<usize> {
-        let is_sound = |index: &usize| ![self.newcomer, self.suspect].contains(&Some(*index));
+        let others = [self.newcomer, self.suspect, self.cut_off];
+        let is_sound = |index: &usize| !others.contains(&Some(*index));
         let running = self.voters.iter().filter(|index| self.runs(**index));
         running.copied().filter(is_sound).collect()
     }
 
-    /// Returns the running voters, and then the newcomer if it runs.
+    /// Returns the running voters, and then the newcomer if it runs and reaches them.
     pub(super) fn running_members(&self) -> Vec<usize> {
-        let newcomer = self.newcomer.filter(|index| self.runs(*index));
+        let newcomer = self
+            .newcomer
+            .filter(|index| self.runs(*index) && self.cut_off != Some(*index));
         self.running_voters().into_iter().chain(newcomer).collect()
     }
 
@@ -126,7 +129,7 @@ impl History {
             let is_removed = self.leaving == Some(index) && code == REMOVED;
             if is_member && !is_removed && self.suspect != Some(index) {
                 let promise = match self.newcomer == Some(index) {
-                    true => "a change can be interrupted and repeated",
+                    true => "a newcomer or a spare keeps running, whatever interrupts a change",
                     false => "a member needs no operator while it has its disk",
                 };
                 return Err(format!("{promise}: {exit}"));

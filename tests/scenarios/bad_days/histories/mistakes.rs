@@ -45,11 +45,11 @@ impl History {
         Ok(true)
     }
 
-    fn operator(&self) -> Client {
+    pub(super) fn operator(&self) -> Client {
         Client::new(client_config(self.addresses(self.running_voters())))
     }
 
-    fn any_running_voter(&mut self) -> usize {
+    pub(super) fn any_running_voter(&mut self) -> usize {
         let running = self.running_voters().into_iter();
         running.choose(&mut self.rng).expect("a voter")
     }

@@ -8,6 +8,8 @@
 //! | [`changes`] | The operator adds, removes or replaces a member, perhaps with [`interruptions`]. |
 //! | [`absences`] | Members are down across changes. Then a bare majority of the newest voters must elect. |
 //! | [`images`] | A machine returns with an old image of its disk, or after its removal. |
+//! | [`decoys`] | Clients have an empty node or an old image among their endpoints. |
+//! | [`spares`] | A spare takes the vote of a voter that stays away, and that one returns as the spare. |
 //! | [`damage`] | A block in the log of one member is damaged, while others lag. |
 //! | [`upkeep`] | A member lives without a vote for a while, or moves to other addresses. |
 //! | [`mistakes`] | The operator or a node asks for something that the cluster must refuse. |
@@ -20,6 +22,7 @@
 mod absences;
 mod changes;
 mod damage;
+mod decoys;
 mod health;
 mod images;
 mod interruptions;
@@ -30,6 +33,7 @@ mod operator;
 mod plan;
 mod progress;
 mod recovery;
+mod spares;
 mod strangers;
 mod upkeep;
 
@@ -69,13 +73,15 @@ struct History {
     ledger: Ledger,
     /// The machines of the voters after the last complete change, whether they run or not.
     voters: BTreeSet<usize>,
-    /// The machine that joins in the current change. It is among the `voters` if it replaces itself.
+    /// The machine that joins in the current change, or the spare. It is among the `voters` if it replaces itself.
     newcomer: Option<usize>,
     /// The machine whose member the current change removes.
     leaving: Option<usize>,
     /// The machine that runs from an old image. It may exit, and gets no checked writes.
     suspect: Option<usize>,
-    /// The machines of impostors and strangers. They do not return like removed members.
+    /// The machine that runs, but reaches no other one.
+    cut_off: Option<usize>,
+    /// The machines of impostors, strangers and decoys. They do not return like removed members.
     never_joined: BTreeSet<usize>,
     images: Vec<Image>,
 }
@@ -120,6 +126,7 @@ impl History {
             newcomer: None,
             leaving: None,
             suspect: None,
+            cut_off: None,
             never_joined: BTreeSet::new(),
             images: Vec::new(),
             plan,
@@ -172,6 +179,8 @@ impl History {
                 Step::Compaction => self.compact().await,
                 Step::OldImage => self.return_from_image().await?,
                 Step::RemovedReturns => self.return_after_removal().await?,
+                Step::Decoys => self.tempt_clients().await?,
+                Step::Takeover => self.rely_on_a_spare().await?,
                 Step::Damage => self.damage_a_block().await?,
                 Step::Learner => self.keep_a_learner().await?,
                 Step::Move => self.move_a_voter().await?,

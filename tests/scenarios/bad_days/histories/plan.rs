@@ -21,6 +21,10 @@ pub(super) enum Step {
     Compaction,
     OldImage,
     RemovedReturns,
+    /// Clients also know an empty node or an old image.
+    Decoys,
+    /// A spare takes the vote of a voter that stays away.
+    Takeover,
     Damage,
     /// A learner comes, and is promoted or goes. Or a voter is demoted for a while.
     Learner,
@@ -39,15 +43,17 @@ enum Trouble {
     Images,
     Damage,
     Upkeep,
+    Spares,
 }
 
 impl Trouble {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::Upkeep,
         Self::Interruptions,
         Self::Absences,
         Self::Images,
         Self::Damage,
+        Self::Spares,
     ];
 
     /// Returns the steps that cause it. A step that is listed twice is twice as likely.
@@ -63,7 +69,8 @@ impl Trouble {
                 BareMajority,
                 RemovedReturns,
             ],
-            Self::Images => &[OldImage, OldImage, OldImage, RemovedReturns],
+            Self::Images => &[OldImage, OldImage, OldImage, Decoys, Decoys, RemovedReturns],
+            Self::Spares => &[Takeover, Takeover, Takeover],
             Self::Damage => &[Damage, Damage, Damage],
             Self::Upkeep => &[
                 Learner, Learner, Move, Move, Mistake, Mistake, Mistake, Stranger, Stranger,
@@ -107,6 +114,7 @@ impl Plan {
         // Only the image of a sole voter can lead by itself.
         let founders = match main {
             Trouble::Images => one_of(rng, &[1, 1, 1, 2, 3]),
+            Trouble::Spares => one_of(rng, &[2, 3, 3, 3, 5]),
             _ => one_of(rng, &[1, 1, 2, 3, 3, 3, 5]),
         };
 

@@ -21,6 +21,20 @@ impl History {
         leaders.max_by_key(|(_, status)| status.term)
     }
 
+    /// Waits for a leader, and returns its status.
+    pub(super) async fn await_leader(&mut self) -> Checked<MemberStatus> {
+        let began = Instant::now();
+        while began.elapsed() < PATIENCE {
+            if let Some((_, leader)) = self.leader().await {
+                return Ok(leader);
+            }
+            self.pass(TICK).await?;
+        }
+
+        let promise = "a majority of the newest voters elects";
+        Err(self.explain(promise, "there is no leader").await)
+    }
+
     /// Waits until the running voters acknowledge a write, and returns its revision. Otherwise `promise` is broken.
     pub(super) async fn await_write(&mut self, promise: &str) -> Checked<u64> {
         let (began, mut last_error) = (Instant::now(), String::new());

@@ -73,6 +73,8 @@ impl History {
     /// Starts the stranger as a cluster of one. Both clusters must keep serving their own data, and raise an alarm.
     async fn report_a_cluster(&mut self, stranger: usize) -> Checked {
         self.boot(stranger);
+        self.pass_up_to(Duration::from_secs(1)).await?;
+        self.write_beside(stranger).await;
         self.pass(STARTED_WITHIN).await?;
         self.await_sound("a majority serves beside a stranger")
             .await?;

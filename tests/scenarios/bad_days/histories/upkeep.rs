@@ -51,7 +51,7 @@ impl History {
         Ok(true)
     }
 
-    async fn add_learner(&mut self) -> Checked<usize> {
+    pub(super) async fn add_learner(&mut self) -> Checked<usize> {
         let new = self.new_machine();
         tell(format_args!("STEP: n{} is added as a learner", new + 1));
         self.start_empty(new, true, false);
@@ -147,7 +147,7 @@ impl History {
     }
 
     /// Insists on a request, if there is one, until the leader lists the member of a machine as it should be.
-    async fn arrange(
+    pub(super) async fn arrange(
         &mut self,
         request: Option<Request>,
         index: usize,

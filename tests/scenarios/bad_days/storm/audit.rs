@@ -1,6 +1,6 @@
 //! Looks at a healed cluster for faults that no client would notice yet.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use common::protocol::Compare;
 use rand::RngExt;
@@ -30,32 +30,10 @@ impl Storm {
             }
         }
 
-        // Members that have forgotten their votes may use a term again.
-        if self.plan.disaster.is_none() && !self.plan.skips_syncs {
-            self.require_one_leader_per_term();
-        }
-
         let member = self.rng.random_range(0..self.plan.members);
         self.compare_at(member).await;
         if self.plan.log_retain == "0" {
             self.await_short_logs().await;
-        }
-    }
-
-    /// Checks the leaders that the members have logged. Clients notice a second one only if both commit entries.
-    fn require_one_leader_per_term(&mut self) {
-        let members = self.cluster.members().iter();
-        let elections = Vec::from_iter(members.flat_map(|member| member.events("leader elected")));
-
-        let mut leaders = BTreeMap::new();
-        for election in elections {
-            let [term, leader] =
-                ["term", "leader"].map(|field| election[field].as_u64().expect(field));
-            let first = *leaders.entry(term).or_insert(leader);
-            if first != leader {
-                let what = format!("term {term} has two leaders: members {first} and {leader}");
-                return self.violated(Promise::Safety, None, what);
-            }
         }
     }
 

@@ -138,15 +138,21 @@ impl Storm {
     /// A follower does that if it votes for another leader between two of its own steps. No simulated thread can.
     async fn ask_as_followers(&self, readers: &mut Readers, leader: DataClient) {
         let timeout = self.stretch(PROGRESS_WITHIN);
-        let followers = self.statuses().await.into_iter().flatten();
 
-        for status in followers.filter(|it| it.role != Role::Leader) {
+        for (index, status) in self.statuses().await.into_iter().enumerate() {
+            let Some(status) = status.filter(|status| status.role != Role::Leader) else {
+                continue;
+            };
+            let Some(term) = self.term_of(index).await else {
+                continue;
+            };
+
             let cluster = u128::from_str_radix(&status.cluster_id, 16).expect("a cluster id");
             let (leader, least) = (leader.clone(), readers.acknowledged);
             let witness = Witness {
                 cluster,
                 id: status.id,
-                term: status.term,
+                term,
             };
 
             readers.reads.spawn_local(async move {

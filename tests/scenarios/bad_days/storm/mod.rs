@@ -399,7 +399,7 @@ impl Storm {
         join_all(self.founders().into_iter().map(ask)).await
     }
 
-    /// Returns the latest term in which a founder says that it leads, and that founder.
+    /// Returns the number of the latest term in which a founder says that it leads, and that founder.
     async fn leader(&self) -> Option<(u64, usize)> {
         let statuses = self.statuses().await.into_iter().enumerate();
         statuses
@@ -619,15 +619,19 @@ impl Storm {
         log.matches("receiving a snapshot").count()
     }
 
-    /// Returns the lines in which members have logged a difference.
+    /// Returns the lines in which members have logged a difference of their data, or a fork of their histories.
     fn differences(&self) -> Vec<String> {
+        const SIGNS: [&str; 2] = ["members differ in", "has committed other entries"];
+
         let logs: String = self
             .cluster
             .members()
             .iter()
             .map(|it| it.stderr())
             .collect();
-        let lines = logs.lines().filter(|it| it.contains("members differ in"));
+        let lines = logs
+            .lines()
+            .filter(|line| SIGNS.iter().any(|sign| line.contains(sign)));
         lines.map(str::to_owned).collect()
     }
 

@@ -1,7 +1,8 @@
 //! Sets disks back to before a maintenance. The other members, the *keepers*, still have the writes in between.
 //!
 //! If the keepers are a majority, those writes must stay. Otherwise the rolled-back members go on without them, and use
-//! the same terms and indexes for other writes. The keepers must then stop, and must not be overwritten in silence.
+//! the same indexes and numbers of terms for other writes. The keepers must then stop. They must neither serve their writes
+//! again, nor be overwritten in silence.
 
 use std::time::Duration;
 
@@ -57,7 +58,6 @@ impl Storm {
 
     /// Crashes the keepers. If their writes are `doomed`, they may be paused or damaged instead.
     async fn stop_keepers(&mut self, keepers: &[usize], is_doomed: bool) {
-        let leader = self.leader().await.map(|(_, leader)| leader);
         let ending = self.rng.random_range(0..4);
         if ending == 0 {
             // It must find the difference while it runs, and not only by the checks after its start.
@@ -65,8 +65,7 @@ impl Storm {
         }
 
         for &keeper in keepers {
-            // A leader that wakes up would take the others for the ones that have lost their log.
-            if is_doomed && ending == 0 && leader != Some(keeper) {
+            if is_doomed && ending == 0 {
                 self.begin(keeper, Fault::Frozen).await;
                 continue;
             }
@@ -92,8 +91,7 @@ impl Storm {
 
         // Without the word of a majority, nobody may stop.
         let refusals = self.refusals;
-        let before = self.leader().await;
-        let leader = before.map(|(_, leader)| leader);
+        let leader = self.leader().await.map(|(_, leader)| leader);
         if chosen.len() == self.plan.members / 2 + 1 && self.rng.random_ratio(1, 3) {
             let follower = chosen.iter().find(|it| Some(**it) != leader);
             self.begin(*follower.expect("a follower"), Fault::Killed)
@@ -106,10 +104,7 @@ impl Storm {
         tell("all members run");
         self.end(|_| true).await;
         for _ in 0..4 {
-            // A keeper may win an election during a dispute, and then serves its own writes until the verdict.
-            if self.leader().await == before {
-                self.require_value(CURRENT).await;
-            }
+            self.require_value(CURRENT).await;
             self.pass(TICK).await;
         }
         self.assert_members_agree().await;

@@ -108,15 +108,12 @@ impl<C: AskTerm> TermProof<C> {
                 .log
                 .vote()
                 .is_some_and(|own| own.leader_id.term.0 == term)
-            && self.still_leads(raft, term);
+            && self.has_same_members(raft);
         if !is_proven {
             return false;
         }
 
         // Wait until the state has the read index. It usually does already.
-        if *self.progress.applied.borrow() >= read_index {
-            return true;
-        }
         let mut applied = self.progress.applied.subscribe();
         applied
             .wait_for(|applied| *applied >= read_index)
@@ -124,12 +121,10 @@ impl<C: AskTerm> TermProof<C> {
             .is_ok()
     }
 
-    /// Returns whether this member still leads in a `term`, with the membership for which the voters were chosen. They
-    /// may be no majority of another one.
-    fn still_leads(&self, raft: &RaftHandle, term: u64) -> bool {
-        leading(raft).is_some_and(|(current_term, membership)| {
-            current_term == term && membership.log_id() == self.membership.log_id()
-        })
+    /// Returns whether this member still leads the membership for which the voters were chosen. They may be no majority of
+    /// another one.
+    fn has_same_members(&self, raft: &RaftHandle) -> bool {
+        leading(raft).is_some_and(|(_, membership)| membership.log_id() == self.membership.log_id())
     }
 
     /// Prefers other voters to those that have not answered the last question.
@@ -166,6 +161,11 @@ impl<C: AskTerm> TermProof<C> {
             }
         }
         self.needed = witnesses.len() - 1;
+
+        debug_assert!(
+            self.voters.is_empty() || is_majority(&self.membership, &witnesses),
+            "only a majority can confirm a read"
+        );
     }
 }
 

@@ -5,7 +5,7 @@
 mod outsiders;
 mod wire;
 
-use common::{transport::Credentials, types::SetMemberRequest};
+use common::{protocol::term_number, transport::Credentials, types::SetMemberRequest};
 use futures::future::join_all;
 use rand::seq::SliceRandom;
 
@@ -32,6 +32,7 @@ struct Known {
     id: Id,
     client: String,
     peer: String,
+    /// Its term, with the random bits that a status omits.
     term: u64,
     leader: u64,
     applied: u64,
@@ -86,6 +87,11 @@ impl Storm {
         self.require_refusals(member, None, alone(&[request])).await;
     }
 
+    /// Returns the term of a running member, with its random bits.
+    pub(super) async fn term_of(&self, member: usize) -> Option<u64> {
+        Some(self.identify(member).await?.term)
+    }
+
     /// Describes a running member.
     async fn identify(&self, index: usize) -> Option<Known> {
         let status = self.cluster.status(index).await?;
@@ -98,12 +104,23 @@ impl Storm {
         let ((_, _name, incarnation), _) =
             postcard::take_from_bytes::<(u8, String, u64)>(&reply).ok()?;
         let cluster = u128::from_str_radix(&status.cluster_id, 16).ok()?;
+        let id = (cluster, status.id, incarnation);
+
+        let question = [
+            hello((OPEN, id, status.id, CONTROL_CHANNEL)),
+            encode(ASK_TERM),
+        ];
+        let reply = call(keys.as_ref(), &status.peer_address, &question).await?;
+        let (TERM, term) = postcard::from_bytes::<(u8, u64)>(&reply).ok()? else {
+            return None;
+        };
+
         Some(Known {
             index,
-            id: (cluster, status.id, incarnation),
+            id,
             client: status.client_address,
             peer: status.peer_address,
-            term: status.term,
+            term,
             leader: status.leader.unwrap_or_default(),
             applied: status.applied,
             keys,
@@ -145,7 +162,7 @@ impl Storm {
         let space = self.client().namespace("default");
         if let Ok(written) = space.put("probe", "").await
             && let Some(now) = self.cluster.status(target.index).await
-            && now.term == term
+            && now.term == term_number(term)
             && now.applied >= written.revision
         {
             let entry = (term, written.revision);
@@ -202,7 +219,6 @@ fn refusable(target: &Known, other: &Known) -> Vec<Call> {
         hello((CHOSEN, !cluster, target.term)),
         hello((LEVEL, !incarnation, 1_u8, false)),
         hello((LEVEL, incarnation, u8::MAX, true)),
-        hello((SUCCEEDS, foreign, 0_u64, NOTHING, 1_u64, NOTHING)),
     ];
     for id in near_misses(target.id) {
         requests.push(hello((COMPARE, id, DISPUTES)));

@@ -30,7 +30,6 @@ pub(super) const MEASURE: u8 = 11;
 pub(super) const DESCRIBE: u8 = 12;
 pub(super) const CHOSEN: u8 = 13;
 pub(super) const ENDORSE: u8 = 14;
-pub(super) const SUCCEEDS: u8 = 16;
 
 pub(super) const APPEND_CHANNEL: u8 = 0;
 pub(super) const CONTROL_CHANNEL: u8 = 1;
@@ -39,6 +38,10 @@ pub(super) const ENTRIES_CHANNEL: u8 = 6;
 
 /// A question that any member may ask another.
 pub(super) const DISPUTES: u8 = 2;
+
+/// The request for the term on a control channel, and its reply.
+pub(super) const ASK_TERM: u8 = 2;
+pub(super) const TERM: u8 = 4;
 
 /// `Refused`, `NotReady` and `Later`.
 pub(super) const REFUSALS: [u8; 3] = [1, 4, 7];
