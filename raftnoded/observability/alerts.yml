@@ -26,8 +26,15 @@ groups:
           description: >
             Keep its data directory, which may have writes that the others lack. `raftctl health` names the remedy.
 
+      # Prometheus keeps the last targets of a discovery URL that fails, so a removed member can remain a target. The
+      # second part omits a discovered target if members respond, and none of them knows it.
       - alert: RaftnodeMemberDown
-        expr: up{job="raftnode"} == 0
+        expr: >
+          up{job="raftnode"} == 0
+          unless (
+            up{job="raftnode", member!=""} and on (job) raftnode_member_info
+            unless on (job, member) label_replace(raftnode_member_info, "member", "$1", "address", "(.*)")
+          )
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -43,6 +50,15 @@ groups:
         annotations:
           summary: The next failure of a member stops all writes
           description: Start the members that are down, or add members.
+
+      # After a takeover, the lost voter is the spare.
+      - alert: RaftnodeNoSpareLeft
+        expr: max by (job) (raftnode_spares_ready) == 0 and max by (job) (raftnode_spares) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: No spare is left to take over from a voter
+          description: A spare has taken over, or is down. Start the member that `raftctl health` names, or replace it.
 
       - alert: RaftnodeUnstableLeader
         expr: max by (job) (increase(raftnode_elections_total{cause="failure"}[15m])) >= 3

@@ -129,3 +129,38 @@ tests:
           - { labels: '{alertname="RaftnodeBackupPaused"}', value: 1 }
           - { labels: '{alertname="RaftnodeMemberRepaired"}', value: 1 }
           - { labels: '{alertname="RaftnodeSettingIgnored"}', value: 1 }
+
+  - name: A removed member causes no alert, although it remains a discovered target
+    interval: 1m
+    input_series:
+      - { series: 'up{job="raftnode", instance="a", member="a"}', values: "1x10 0x10" }
+      - { series: 'up{job="raftnode", instance="down", member="down"}', values: "0x20" }
+      - { series: 'up{job="raftnode", instance="removed", member="removed"}', values: "0x20" }
+      - { series: 'up{job="raftnode", instance="static"}', values: "0x20" }
+      - { series: 'raftnode_member_info{job="raftnode", instance="a", member="a", address="a"}', values: "1x10 stale" }
+      - { series: 'raftnode_member_info{job="raftnode", instance="a", member="a", address="down"}', values: "1x10 stale" }
+    promql_expr_test:
+      - expr: 'count by (instance) (ALERTS{alertname="RaftnodeMemberDown", alertstate="firing"})'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{instance="down"}', value: 1 }
+          - { labels: '{instance="static"}', value: 1 }
+      # No member responds, so nothing tells which ones were removed.
+      - expr: 'count(ALERTS{alertname="RaftnodeMemberDown", alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{}', value: 4 }
+
+  - name: A takeover leaves no spare until the old voter returns, and a cluster needs none
+    interval: 1m
+    input_series:
+      - { series: 'raftnode_spares{job="raftnode", instance="a"}', values: "1x30 0x10" }
+      - { series: 'raftnode_spares_ready{job="raftnode", instance="a"}', values: "1x9 0x10 1x9 0x10" }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 9m, exp_samples: [] }
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="RaftnodeNoSpareLeft"}', value: 1 }
+      - { expr: ALERTS, eval_time: 25m, exp_samples: [] }
+      - { expr: ALERTS, eval_time: 40m, exp_samples: [] }

@@ -1,7 +1,10 @@
 //! Adding, removing and replacing members, and transferring leadership.
 
 use crate::{
-    harness::cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
+    harness::{
+        cluster::{Cluster, Raftctl, Run, Terminal, free_port, wait_for},
+        curl::curl,
+    },
     security::closed,
 };
 
@@ -128,6 +131,118 @@ async fn a_learner_can_be_promoted_and_demoted() {
         "OK  demoted n2 (id 2)  voters 1  quorum 1  tolerates 0\n"
     );
     assert_eq!(listed(&raftctl)[1].1, "learner");
+}
+
+#[tokio::test]
+async fn a_member_becomes_a_spare_and_leaves_that_role() {
+    let mut cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let second = waiting(&mut cluster).await;
+
+    // An empty list would make Prometheus drop all members.
+    let url = format!("http://{}/metrics/targets", cluster.address(second));
+    curl(&[&url]).expect("response").fails(503, "not_ready");
+
+    let added = raftctl.run(&["members", "add", cluster.address(second), "--spare"]);
+    assert_eq!(
+        ok(&added),
+        "OK  added n2 (id 2, a spare)  voters 1  quorum 1  tolerates 0\n"
+    );
+
+    let status = &raftctl.run(&["status", "-o", "json"]).objects()[0];
+    assert_eq!(status["members"][1]["role"], "spare");
+    let invitation = ok(&raftctl.run(&["members", "invite", "--replace", "n2"]));
+    assert!(invitation.contains(" --rejoin --spare "), "{invitation}");
+    let url = format!("http://{}/metrics/targets", cluster.address(0));
+    let targets = curl(&[&url]).expect("response").expect(200).json();
+    assert_eq!(targets[1]["labels"]["__meta_raftnode_role"], "spare");
+
+    for (command, kind) in [
+        ("demote n2", "learner"),
+        ("demote n2 --spare", "spare"),
+        ("promote n2", "voter"),
+        ("demote n2 --spare --yes", "spare"),
+    ] {
+        let arguments = Vec::from_iter(["members"].into_iter().chain(command.split(' ')));
+        ok(&raftctl.run(&arguments));
+        assert_eq!(listed(&raftctl)[1].1, kind, "{command}");
+    }
+}
+
+#[tokio::test]
+async fn a_learner_replaces_a_voter_by_its_name_id_or_address() {
+    let mut cluster = Cluster::single(&[]).await;
+    let mut raftctl = cluster.raftctl(0);
+
+    for id in 2..=5 {
+        let index = waiting(&mut cluster).await;
+        ok(&raftctl.run(&["members", "add", cluster.address(index), "--learner"]));
+        let (old, name) = (format!("n{}", id - 1), format!("n{id}"));
+        let new = match id {
+            2 => name.clone(),
+            3 => format!("id:{id}"),
+            4 => cluster.members()[index].peer().to_owned(),
+            _ => cluster.address(index).replace("127.0.0.1", "localhost"),
+        };
+
+        // These are refused: a voter as NEW, a learner as the old member, an unknown id, and no confirmation.
+        for (old, new, code) in [
+            (&*old, &*old, 4),
+            (&*name, &*new, 4),
+            (&*old, "id:9", 3),
+            (&*old, &*new, 2),
+        ] {
+            let refused = raftctl.run(&["members", "replace", old, new]);
+            assert_eq!(refused.code, code, "{refused:?}");
+        }
+
+        let replaced = raftctl.run(&["members", "replace", &old, &new, "--yes"]);
+        let text =
+            format!("OK  replaced {old} with {name} (id {id})  voters 1  quorum 1  tolerates 0\n");
+        assert_eq!(ok(&replaced), text);
+        raftctl = cluster.raftctl(index);
+        assert_eq!(listed(&raftctl), voters(&[&name]));
+    }
+}
+
+#[tokio::test]
+async fn health_announces_a_takeover_and_reports_it() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.settled().await;
+    let (raftctl, dead) = (
+        cluster.raftctl(cluster.leader().await),
+        cluster.follower().await,
+    );
+    let spare = waiting(&mut cluster).await;
+    ok(&raftctl.run(&["members", "add", cluster.address(spare), "--spare"]));
+    let says = async |words: &str| {
+        wait_for(words, async || {
+            raftctl
+                .run(&["health"])
+                .text()
+                .contains(words)
+                .then_some(())
+        })
+        .await;
+    };
+
+    cluster.member(dead).kill();
+    says("the spare n4 takes its vote in 9m").await;
+
+    ok(&raftctl.run(&["settings", "set", "--spare-after", "1s"]));
+    let settings = &raftctl.run(&["settings", "show", "-o", "json"]).objects()[0];
+    assert_eq!(settings["spare_after_ms"], 1000);
+    says(&format!("n{} unreachable (a spare", dead + 1)).await;
+    wait_for("the takeover has left no spare", async || {
+        let health = &raftctl.run(&["health", "-o", "json"]).objects()[0];
+        let has = |code: &str| {
+            health["codes"]
+                .as_array()
+                .is_some_and(|codes| codes.contains(&code.into()))
+        };
+        (has("spare_took_over") && has("no_spare_ready")).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -310,6 +310,8 @@ async fn the_health_port_of_a_closed_cluster_needs_no_token() {
     .await;
     let metrics = get("/metrics").expect("response").expect(200);
     assert!(metrics.body.starts_with(b"# HELP raftnode_"));
+    let targets = get("/metrics/targets").expect("response").expect(200);
+    assert_eq!(targets.json().as_array().map(Vec::len), Some(3));
     get("/v1/ns").expect("response").expect(404);
     // The client port wants a token.
     let client = format!("https://{}/metrics", cluster.address(0));

@@ -199,6 +199,9 @@ pub struct MemberDetails {
     /// The last takeover by a spare, while the member that it has replaced is a spare.
     #[cfg_attr(feature = "json", schema(inline))]
     pub takeover: Option<Takeover>,
+    /// For the leader, the takeovers that follow if the absent voters stay away.
+    #[cfg_attr(feature = "json", schema(inline))]
+    pub coming_takeovers: Vec<ComingTakeover>,
 }
 
 /// A spare has taken the vote of a member that stayed away.
@@ -212,6 +215,18 @@ pub struct Takeover {
     pub by: u64,
     /// The date, in milliseconds since 1970.
     pub at_ms: u64,
+}
+
+/// A spare will take the vote of a member, unless that member returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "json", derive(utoipa::ToSchema))]
+pub struct ComingTakeover {
+    /// The id of the voter that is away.
+    pub of: u64,
+    /// The id of the spare.
+    pub by: u64,
+    /// The least number of milliseconds until then.
+    pub in_ms: u64,
 }
 
 /// A choice of the master for Redis clients. All members adopt the greatest one.

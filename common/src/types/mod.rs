@@ -48,8 +48,8 @@ pub use collection::*;
 pub use command::*;
 pub use history::*;
 pub use member::{
-    AddMemberRequest, AssignRoleRequest, AssignedRole, Disk, Formats, Lag, Leader, Member,
-    MemberDetails, MemberStatus, RedisMaster, RemoveMemberRequest, Role, SetMemberRequest,
+    AddMemberRequest, AssignRoleRequest, AssignedRole, ComingTakeover, Disk, Formats, Lag, Leader,
+    Member, MemberDetails, MemberStatus, RedisMaster, RemoveMemberRequest, Role, SetMemberRequest,
     SnapshotTransfer, Takeover, TransferDirection, TransferLeaderRequest,
 };
 pub use preview::*;

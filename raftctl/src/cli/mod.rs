@@ -178,7 +178,7 @@ enum Command {
     /// and -o json show everything. LAG is the number of log entries a member is behind, and the
     /// time if it is a second or more. FSYNC P99 is the 99th percentile of log sync times.
     ///
-    /// Plain output: NAME, ID, KIND (voter, learner or joining), HEALTH, REASON, ROLE, TERM,
+    /// Plain output: NAME, ID, KIND (voter, learner, spare or joining), HEALTH, REASON, ROLE, TERM,
     /// LAST_LOG, COMMIT, APPLIED, LAG, STORE, VERSION, ADDRESS, PEER_ADDRESS, SNAPSHOT, PURGED,
     /// LOG_BYTES, STATE_BYTES, DISK_BYTES, DISK_FREE_BYTES, FSYNC_P99_US, UPTIME_MS, BEHIND_MS,
     /// LAST_CONTACT_MS, CAUGHT_UP_PERCENT.

@@ -599,6 +599,7 @@ fn seen(
         details: None,
         catch_up,
         health,
+        is_spare: false,
     }
 }
 

@@ -12,7 +12,7 @@ use common::{
 
 use super::{CatchUp, Health, Kind, MemberReport, NoReport, Survey, label, quorum, used_percent};
 use crate::output::{
-    shell::option,
+    shell::{option, word},
     text::{counted_as, milliseconds, rounded, size},
 };
 
@@ -95,7 +95,14 @@ impl Survey {
 
     fn command_to_replace(&self, seen: &MemberReport) -> String {
         let name = self.reference(&seen.member);
-        format!("raftctl members invite{}", option("replace", name))
+        match self.successor_of(seen) {
+            Some(new) => format!(
+                "raftctl members replace {} {}",
+                word(name),
+                word(self.reference(&new.member))
+            ),
+            None => format!("raftctl members invite{}", option("replace", name)),
+        }
     }
 
     /// Explains why there are no voters.
@@ -241,7 +248,8 @@ impl Survey {
         };
 
         // The message has the name and the health, and then the details in parentheses.
-        let mut details = vec![seen.detail()];
+        let mut details = Vec::from_iter(seen.is_spare.then(|| "a spare".to_owned()));
+        details.push(seen.detail());
         if matches!(seen.health, Health::CatchingUp | Health::Unreachable) {
             details.extend(behind(seen));
         }
@@ -300,9 +308,15 @@ impl Survey {
             ProblemCode::MemberUnreachable if seen.is_incompatible() => {
                 Some("install the current release there, and restart it".to_owned())
             }
-            ProblemCode::MemberUnreachable => Some(format!(
-                "start it again; if it is permanently lost, `{replace}`"
-            )),
+            ProblemCode::MemberUnreachable => {
+                let takeover = self
+                    .coming_takeover(seen)
+                    .map(|what| format!(", or {what}"));
+                let takeover = takeover.unwrap_or_default();
+                Some(format!(
+                    "start it again{takeover}; if it is permanently lost, `{replace}`"
+                ))
+            }
             // It cannot reach the deletes in the log, so it needs a snapshot without the values.
             _ if lacks_memory_to_catch_up(seen) => Some(
                 "give it more memory; or delete keys, erase their history with \

@@ -22,6 +22,7 @@ pub(crate) mod effect;
 mod findings;
 mod record;
 pub(crate) mod schedule;
+mod spares;
 mod upgrade;
 
 use std::time::Duration;
@@ -104,11 +105,14 @@ impl Health {
 pub(crate) enum Kind {
     Voter,
     Learner,
+    /// A learner that takes the vote of a voter that stays away.
+    Spare,
     /// A learner that becomes a voter once it has caught up.
     Joining,
 }
 
 impl Kind {
+    /// Returns what the entry of a member says. It does not tell a spare from a learner; [`MemberReport::kind`] does.
     pub(crate) fn of(member: &Member) -> Self {
         match member {
             member if member.voter => Self::Voter,
@@ -162,9 +166,25 @@ pub(crate) struct MemberReport {
     /// Its progress, if it has not caught up.
     pub(crate) catch_up: Option<CatchUp>,
     pub(crate) health: Health,
+    pub(crate) is_spare: bool,
 }
 
 impl MemberReport {
+    pub(crate) fn kind(&self) -> Kind {
+        match Kind::of(&self.member) {
+            Kind::Learner if self.is_spare => Kind::Spare,
+            other => other,
+        }
+    }
+
+    /// Returns the role that the member reports. A spare reports that of a learner.
+    pub(crate) fn role(&self) -> Option<&'static str> {
+        Some(match self.status()?.role {
+            Role::Learner if self.is_spare => Kind::Spare.as_str(),
+            other => other.as_str(),
+        })
+    }
+
     /// Returns the problems that the member reports.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         match (&self.answer, &self.details) {

@@ -3,7 +3,7 @@
 use common::types::MemberStatus;
 use serde_json::json;
 
-use super::{CatchUp, Health, Kind, MemberReport, label, used_percent};
+use super::{CatchUp, Health, MemberReport, label, used_percent};
 use crate::output::{
     Record, Tone, Value,
     text::{escape, grouped, rounded, size},
@@ -70,13 +70,13 @@ impl MemberReport {
             .tone(tone)
             .field("id", Value::Id(member.id))
             .rank(6)
-            .detail("kind", Kind::of(member).as_str())
+            .detail("kind", self.kind().as_str())
             .field("health", self.health.as_str())
             .shown(health)
             .tone(self.health.tone())
             .last()
             .detail("reason", detail)
-            .field("role", reported(|it| it.role.as_str().into()))
+            .field("role", self.role())
             .tone(tone)
             .rank(11)
             .field("term", reported(|it| Value::Id(it.term)))

@@ -73,6 +73,8 @@ impl Survey {
         if let Some(seen) = members.find(|seen| seen.status() == Some(status)) {
             seen.details = Some(details.clone());
         }
+        self.mark_spares();
+
         for seen in &mut self.members {
             if let Err(reason) = &mut seen.answer
                 && status.cluster_id == self.cluster_id

@@ -11,7 +11,7 @@ use common::{transport::HostPort, types::Member};
 
 use super::{Invocation, token};
 use crate::{
-    cluster::{MemberReport, Survey, label},
+    cluster::{Kind, MemberReport, Survey, label},
     output::{Exit, Failure, Record, command, hint, shell::option},
 };
 
@@ -51,9 +51,11 @@ pub(super) async fn run(
     if let Some(old) = old {
         let name = label(&old.member);
         command += &format!("{} --rejoin", option("name", name));
-        if old.member.stays_learner {
-            command += " --learner";
-        }
+        command += match old.kind() {
+            Kind::Learner => " --learner",
+            Kind::Spare => " --spare",
+            Kind::Voter | Kind::Joining => "",
+        };
 
         // The cluster refuses the node while any member with that name runs.
         let mut namesakes = cluster.membership().filter(|it| label(&it.member) == name);

@@ -1,18 +1,23 @@
 //! `raftctl settings`: the settings that all members share.
 
+use std::time::Duration;
+
 use bytesize::ByteSize;
 use common::types::{ClusterSettings, GetClusterSettings, SetClusterSettings};
 use serde_json::json;
 
 use super::Invocation;
-use crate::output::{Failure, Record, Value};
+use crate::{
+    args::duration,
+    output::{Failure, Record, Value, text::exact},
+};
 
 /// The subcommands of `raftctl settings`.
 #[derive(clap::Subcommand, Debug)]
 pub(crate) enum Command {
     /// Show the settings of the cluster
     ///
-    /// Plain output: REDIS_DATABASES, MAX_VALUE_BYTES, AUTO_CREATE_NAMESPACES.
+    /// Plain output: REDIS_DATABASES, MAX_VALUE_BYTES, AUTO_CREATE_NAMESPACES, SPARE_AFTER_MS.
     Show,
     /// Change settings of the cluster
     ///
@@ -34,6 +39,16 @@ pub(crate) struct SetArgs {
     /// Whether the first write to a namespace creates it [default: true]
     #[arg(long, value_name = "BOOL", value_parser = parse_creation)]
     auto_create_namespaces: Option<bool>,
+    /// How long a voter may stay away before a spare takes its vote, at least 1s [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_spare_after)]
+    spare_after: Option<Duration>,
+}
+
+fn parse_spare_after(text: &str) -> Result<Duration, String> {
+    match text {
+        "default" => Ok(ClusterSettings::default().spare_after()),
+        _ => duration(Duration::from_secs(1)..=Duration::MAX)(text),
+    }
 }
 
 fn parse_size(text: &str) -> Result<u64, &'static str> {
@@ -63,7 +78,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 redis_databases: args.redis_databases.clone(),
                 max_value_bytes: args.max_value_bytes,
                 auto_create_namespaces: args.auto_create_namespaces,
-                spare_after: None,
+                spare_after: args.spare_after,
             };
             let changed = record(&settings);
             let set = SetClusterSettings {
@@ -93,6 +108,11 @@ fn record(settings: &ClusterSettings) -> Record {
             .field("auto_create_namespaces", is_on.to_string())
             .not_json()
             .json("auto_create_namespaces", json!(is_on));
+    }
+    if let Some(time) = settings.spare_after {
+        record = record
+            .field("spare_after_ms", Value::Millis(time))
+            .shown(exact(time));
     }
     record
 }

@@ -124,8 +124,12 @@ fn new_alarms(problems: &[Problem], others: &[Problem]) -> Vec<String> {
     alarms.map(Problem::sentence).collect()
 }
 
-/// Returns how the membership changed.
-pub(crate) fn of_membership(before: &[Member], after: &[Member]) -> Vec<(Style, String)> {
+/// Returns how the membership changed. `spares` has the ids of the spares after the change.
+pub(crate) fn of_membership(
+    before: &[Member],
+    after: &[Member],
+    spares: &[u64],
+) -> Vec<(Style, String)> {
     let find = |all: &[Member], id| all.iter().find(|member| member.id == id).map(Kind::of);
     // A replacement often takes the name of its predecessor. Ids only grow.
     let name = |member: &Member| {
@@ -141,9 +145,10 @@ pub(crate) fn of_membership(before: &[Member], after: &[Member]) -> Vec<(Style, 
         let event = match (find(before, member.id), Kind::of(member)) {
             (Some(before), after) if before == after => return None,
             (None, Kind::Voter) => "was added as a voter",
+            _ if spares.contains(&member.id) => "is a spare now",
             (None, _) => "was added as a learner",
             (_, Kind::Voter) => "became a voter",
-            (_, Kind::Learner) => "is a learner now",
+            (_, Kind::Learner | Kind::Spare) => "is a learner now",
             (_, Kind::Joining) => "will become a voter when it has caught up",
         };
         Some((theme::PLAIN, format!("{} {event}", name(member))))
@@ -302,7 +307,7 @@ mod tests {
         let before = [member(1), member(2)];
         let added = [member(1), joining.clone()];
         let texts = |before: &[Member], after: &[Member]| -> Vec<String> {
-            let events = of_membership(before, after).into_iter();
+            let events = of_membership(before, after, &[4]).into_iter();
             events.map(|(_, text)| text).collect()
         };
         assert_eq!(
@@ -313,5 +318,9 @@ mod tests {
             texts(&added, &[member(1), member(3)]),
             ["n3 (id 3) became a voter"]
         );
+
+        let mut spare = member(4);
+        (spare.voter, spare.stays_learner) = (false, true);
+        assert_eq!(texts(&[member(4)], &[spare]), ["n4 (id 4) is a spare now"]);
     }
 }

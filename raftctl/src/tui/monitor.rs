@@ -672,7 +672,9 @@ impl Monitor {
         let members = |survey: &Survey| Some(survey.leader_status()?.members.clone());
         let before = self.survey.as_ref().and_then(members);
         if let (Some(before), Some(after)) = (before, members(&survey)) {
-            for (style, text) in events::of_membership(&before, &after) {
+            let spares = survey.membership().filter(|seen| seen.is_spare);
+            let spares = Vec::from_iter(spares.map(|seen| seen.member.id));
+            for (style, text) in events::of_membership(&before, &after, &spares) {
                 self.add_event(style, text);
             }
         }

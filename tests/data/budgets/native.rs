@@ -473,6 +473,7 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("get /readyz", "", none(), 200),
         ("get /metrics", "", none(), 200),
         ("get /metrics/namespaces", "", none(), 200),
+        ("get /metrics/targets", "", none(), 200),
         ("get /v1/status", "", none(), 200),
         ("get /v1/members", "", none(), 200),
         ("get /v1/openapi.json", "", none(), 200),

@@ -46,6 +46,44 @@ async fn any_token_lists_the_members_even_without_a_majority() {
 }
 
 #[tokio::test]
+async fn prometheus_discovers_the_members_even_without_a_majority() {
+    let mut cluster = Access::Closed.start(3, &FAST_ELECTIONS).await;
+    let (reader, ca) = application(&cluster, &["read:shop"]).await;
+    let monitor = cluster
+        .raftctl(0)
+        .run(&["user", "add", "prometheus", "monitor"]);
+    let monitor = monitor.text().trim().to_owned();
+    cluster.settled().await;
+    let url = format!("https://{}/metrics/targets", cluster.address(0));
+    let get =
+        |token: &str| curl(&["--cacert", &ca, "--oauth2-bearer", token, &url]).expect("response");
+    get(&reader).expect(403);
+
+    let members = cluster.client().await.members();
+    assert_eq!(members.len(), 3);
+    let expected = Value::from_iter(members.iter().map(|member| {
+        json!({
+            "targets": [member.client_address],
+            "labels": {
+                "member": member.client_address,
+                "__meta_raftnode_name": member.name,
+                "__meta_raftnode_id": member.id.to_string(),
+                "__meta_raftnode_role": "voter",
+            },
+        })
+    }));
+    assert_eq!(get(&monitor).expect(200).json(), expected);
+
+    cluster.member(1).kill();
+    cluster.member(2).kill();
+    wait_for("the member has no leader", async || {
+        cluster.status(0).await?.leader.is_none().then_some(())
+    })
+    .await;
+    assert_eq!(get(&monitor).expect(200).json(), expected);
+}
+
+#[tokio::test]
 async fn the_holder_of_a_lock_is_the_first_in_its_queue() {
     let cluster = Cluster::start(&[]).await;
     let (http, path) = (Http::new(&cluster), "/v1/locks/jobs/a/b");

@@ -53,7 +53,7 @@ impl Kind {
                     Self::Key
                 }
                 ("cp" | "mv", "NAME") => Self::KeyOrNamespace,
-                (_, "MEMBER") => Self::Member,
+                (_, "MEMBER") | ("members replace", "NEW") => Self::Member,
                 (_, "SCHEDULE") => Self::Schedule,
                 (_, "USER") | ("user set" | "user rm", "NAME") => Self::User,
                 ("role set" | "role rm", "NAME") => Self::Role,

@@ -19,7 +19,7 @@ use crate::{
         Shared,
         bindings::{Binding, Run, keys},
         dialogs,
-        monitor::{Health, Kind, MemberReport, Monitor, Survey, label},
+        monitor::{Health, MemberReport, Monitor, Survey, label},
         text::{self, grouped, latency, rounded, size},
         theme, trouble,
         widgets::{
@@ -273,7 +273,7 @@ fn mark(seen: &MemberReport) -> (&'static str, Style) {
 fn role(monitor: &Monitor, survey: &Survey, seen: &MemberReport) -> (String, Style) {
     let role = seen.status().map(|status| status.role);
     let leader = survey.leader.as_ref().map(|leader| leader.id);
-    let word = role.map_or(Kind::of(&seen.member).as_str(), Role::as_str);
+    let word = seen.role().unwrap_or(seen.kind().as_str());
     let percent = seen.catch_up.and_then(|way| way.percent());
     match (seen.health, percent) {
         // It is cut off from the others and does not know about the new leader yet.

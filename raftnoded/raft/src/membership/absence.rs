@@ -71,14 +71,29 @@ impl Absences {
 
     /// Returns the voters that have been away for the time that the settings of the cluster allow.
     pub(super) fn overdue(&self, consensus: &Consensus, situation: &ClusterView) -> BTreeSet<u64> {
+        let all = self.time_left(consensus, situation).into_iter();
+        all.filter(|(left, _)| left.is_zero())
+            .map(|(_, id)| id)
+            .collect()
+    }
+
+    /// Returns how long each absent voter may still stay away, with its id. The shortest time comes first.
+    pub(super) fn time_left(
+        &self,
+        consensus: &Consensus,
+        situation: &ClusterView,
+    ) -> BTreeSet<(Duration, u64)> {
         // If the state cannot be read, the member stops when it applies the next entry.
         let Ok(settings) = state_machine::cluster_settings(&**consensus.engine()) else {
             return BTreeSet::new();
         };
-        let overdue = self.lengths.iter().filter(|(id, length)| {
-            **length >= settings.spare_after() && !situation.alive.contains(id)
-        });
-        overdue.map(|(id, _)| *id).collect()
+        let absent = self
+            .lengths
+            .iter()
+            .filter(|(id, _)| !situation.alive.contains(id));
+        absent
+            .map(|(id, length)| (settings.spare_after().saturating_sub(*length), *id))
+            .collect()
     }
 }
 

@@ -12,7 +12,10 @@ use std::{
     time::Duration,
 };
 
-use common::{Error, types::Takeover};
+use common::{
+    Error,
+    types::{ComingTakeover, Takeover},
+};
 use openraft::{
     ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
@@ -53,6 +56,7 @@ pub(crate) struct Changes {
     last_request: parking_lot::Mutex<String>,
     /// Wakes the leader to look for the next step.
     wake: Notify,
+    absences: parking_lot::Mutex<Absences>,
 }
 
 impl Changes {
@@ -70,12 +74,32 @@ impl Changes {
             turn: Mutex::default(),
             last_request: parking_lot::Mutex::default(),
             wake: Notify::new(),
+            absences: Absences::new().into(),
         })
     }
 
     /// Returns the situation for which a change is decided.
     pub(super) fn situation(&self) -> ClusterView {
         situation::current(&self.consensus, &self.replication)
+    }
+
+    /// Returns the takeovers that follow if nothing changes. Only the leader knows any.
+    pub(super) fn coming_takeovers(&self) -> Vec<ComingTakeover> {
+        let situation = self.situation();
+        if situation.ready_spares().next().is_none() {
+            return Vec::new();
+        }
+
+        let mut absent = self.absences.lock().time_left(&self.consensus, &situation);
+        absent.retain(|(_, id)| situation.replacements_of(*id).next().is_none());
+        let pairs = absent.into_iter().zip(situation.ready_spares());
+        pairs
+            .map(|((left, of), by)| ComingTakeover {
+                of,
+                by,
+                in_ms: left.as_millis() as u64,
+            })
+            .collect()
     }
 
     /// Returns the error for a change that has met another one.
@@ -230,7 +254,6 @@ impl Changes {
         let mut pause = CHECK_EVERY;
         // When the notifier last called each member that does not reply.
         let mut asked = BTreeMap::new();
-        let mut absences = Absences::new();
 
         loop {
             tokio::select! {
@@ -243,7 +266,7 @@ impl Changes {
 
             // A follower counts absences, too, because it may be the next leader.
             let mut situation = self.situation();
-            absences.observe(&self.consensus, &situation);
+            self.absences.lock().observe(&self.consensus, &situation);
 
             // Look often only while this member leads and something is unsettled. Nothing wakes this task when a
             // learner has caught up.
@@ -251,7 +274,7 @@ impl Changes {
             if !self.consensus.leads() {
                 continue;
             }
-            situation.overdue = absences.overdue(&self.consensus, &situation);
+            situation.overdue = self.absences.lock().overdue(&self.consensus, &situation);
             if !situation.is_settled() {
                 pause = CHECK_EVERY;
             }

@@ -19,7 +19,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use common::{
     Client, ClientConfig, Error,
     token::{Token, TokenKind},
-    types::{AddMemberRequest, AssignRoleRequest, Member, SetMemberRequest},
+    types::{AddMemberRequest, AssignRoleRequest, ComingTakeover, Member, SetMemberRequest},
 };
 use futures::future::join_all;
 use openraft::ChangeMembers;
@@ -116,6 +116,11 @@ impl Requests {
     /// Returns the spares that could take a vote now. Only the leader knows any.
     pub fn ready_spares(&self) -> Vec<u64> {
         self.changes.situation().ready_spares().collect()
+    }
+
+    /// Returns the takeovers that follow if nothing changes. Only the leader knows any.
+    pub fn coming_takeovers(&self) -> Vec<ComingTakeover> {
+        self.changes.coming_takeovers()
     }
 
     /// Removes a member, and returns it as it was.

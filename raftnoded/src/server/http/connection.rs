@@ -52,7 +52,13 @@ const HEAD: Duration = Duration::from_secs(5);
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Paths that work even if the member has too many connections.
-const ALWAYS_SERVED: [&str; 4] = ["/livez", "/readyz", "/metrics", "/v1/status"];
+const ALWAYS_SERVED: [&str; 5] = [
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/metrics/targets",
+    "/v1/status",
+];
 
 /// Paths that need no token.
 const HEALTH: [&str; 2] = ["/livez", "/readyz"];

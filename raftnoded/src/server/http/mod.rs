@@ -28,6 +28,7 @@ mod operations;
 mod progress;
 mod request;
 mod response;
+mod targets;
 mod transactions;
 mod undo;
 mod watch;
@@ -113,6 +114,7 @@ fn health_routes() -> Router<Arc<Gateway>> {
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))
         .route("/metrics", get(health::metrics))
+        .route("/metrics/targets", get(targets::targets))
 }
 
 /// Explains requests that match no route.

@@ -13,7 +13,7 @@ use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::{
     diff, elements, error::ProblemBody, health, history, keys, leases, locks, members, namespaces,
-    operations, progress, request, transactions, undo, watch,
+    operations, progress, request, targets, transactions, undo, watch,
 };
 
 #[derive(OpenApi)]
@@ -56,6 +56,7 @@ use super::{
         health::ready,
         health::metrics,
         health::namespace_metrics,
+        targets::targets,
     ),
     components(schemas(
         History,

@@ -247,6 +247,22 @@ impl MetricsReport {
             .add(&[("kind", "voter")], voters)
             .add(&[("kind", "learner")], status.members.len() - voters);
 
+        let mut known = metrics.gauge(
+            "raftnode_member_info",
+            "1 for each member that this one knows.",
+        );
+        for member in &status.members {
+            let id = member.id.to_string();
+            known.add(
+                &[
+                    ("address", &member.client_address),
+                    ("name", &member.name),
+                    ("id", &id),
+                ],
+                1,
+            );
+        }
+
         let mut tolerated = metrics.gauge(
             "raftnode_failures_tolerated",
             "Voters that can fail now without an outage. Only the leader reports it.",

@@ -78,6 +78,7 @@ impl StatusReport {
             details.next_voters = replica.consensus.next_voters().unwrap_or_default();
             details.spares = replica.consensus.spares();
             details.ready_spares = replica.raft.requests().ready_spares();
+            details.coming_takeovers = replica.raft.requests().coming_takeovers();
             details.takeover = replica.consensus.takeover();
             details.dead_tokens.clone_from(&replica.dead_tokens);
         }
