@@ -4,16 +4,19 @@ use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use common::{
     Error,
+    json::time::date_in_seconds,
     types::{Consistency, Member, ProblemCode, Put},
 };
 
 use crate::harness::{
-    cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_at_most, wait_for},
+    cluster::{
+        Access, Cluster, Run, Terminal, contents, daemon, finish, free_port, wait_at_most, wait_for,
+    },
     faults::disks::log::damage_entry,
 };
 
@@ -21,6 +24,10 @@ fn recover(data: &Path, more: &[&str]) -> Run {
     let mut command = daemon();
     command.arg("recover").arg("--data-dir").arg(data);
     finish(command.args(more), None)
+}
+
+fn now() -> String {
+    date_in_seconds(UNIX_EPOCH.elapsed().expect("date").as_millis() as u64)
 }
 
 /// Reads all files below a directory.
@@ -43,6 +50,7 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
+    let began = now();
     let mut cluster = access.start(3, &["--store", store]).await;
     let client = cluster.client().await;
     for number in 0..200 {
@@ -99,6 +107,13 @@ async fn a_survivor_becomes_a_new_cluster(access: Access, store: &str) {
     }
     assert!(output.contains(&format!("--confirm {name}")), "{output}");
     assert!(output.contains(&before.cluster_id), "{output}");
+    let (_, rest) = output
+        .split_once("last write       revision ")
+        .expect(&output);
+    let line = rest.lines().next().and_then(|line| line.split_once(", "));
+    let (revision, date) = line.expect(&output);
+    assert!(revision.parse::<u64>().unwrap() > replaced, "{output}");
+    assert!(began.as_str() <= date && date <= now().as_str(), "{output}");
     let wrong = recover(&data, &["--confirm", "somebody"]);
     assert_eq!(wrong.code, 2, "{wrong:?}");
     // On a terminal, the command asks for the name.
@@ -257,7 +272,7 @@ async fn a_recovery_never_ends_a_working_majority(access: Access) {
     cluster
         .await_problem(2, ProblemCode::SecondCluster, true)
         .await;
-    wait_for("the claim is dropped", async || {
+    wait_for("the old majority is noted", async || {
         data.join("snapshot/old-majority").exists().then_some(())
     })
     .await;
@@ -328,13 +343,15 @@ async fn two_survivors_make_one_cluster(access: Access) {
     cluster.kill_all();
     let [worse, better] = [0, 1].map(|index| cluster.members()[index].data().to_owned());
 
-    // The command names the survivor with the most.
+    // The command refuses beside the survivor with the most, and names it.
     cluster.member(1).start();
     wait_for("the other survivor is compared", async || {
         let advice = recover(&worse, &[]).text();
         advice.contains("n2 has the most").then_some(())
     })
     .await;
+    let refused = recover(&worse, &["--confirm", "n1"]);
+    assert_eq!(refused.code, 5, "{refused:?}");
 
     // It refuses beside a recovery.
     cluster.member(1).kill();
@@ -361,7 +378,7 @@ async fn two_survivors_make_one_cluster(access: Access) {
     cluster.leader().await;
     cluster.member(1).start();
     assert_eq!(cluster.member(0).exited().await.code(), Some(3));
-    assert!(cluster.members()[0].stderr().contains("was recovered, too"));
+    assert!(cluster.members()[0].stderr().contains("which was replaced"));
 
     // Otherwise both say so.
     cluster.member(1).kill();
@@ -378,6 +395,75 @@ async fn two_survivors_make_one_cluster(access: Access) {
 }
 
 open_and_closed!(two_survivors_make_one_cluster);
+
+#[tokio::test]
+async fn a_survivor_that_has_moved_is_found_through_the_settings() {
+    let mut cluster = Access::Open.start(3, &[]).await;
+    cluster.settled().await;
+    cluster.member(0).kill();
+    let space = cluster.client().await.namespace("default");
+    space.put("order", "paid").await.expect("put");
+    cluster.kill_all();
+
+    let [client, peer] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    cluster.member(1).unset("--peers");
+    cluster.move_to(1, &client, &peer);
+    cluster.member(1).start();
+    let behind = cluster.members()[0].data();
+    wait_for("the other survivor is compared", async || {
+        let advice = recover(behind, &["--join", &peer]).text();
+        advice.contains("n2 has the most").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_newcomer_without_data_is_not_recovered() {
+    // The data does not fit into the memory of the newcomer, and the log no longer has it.
+    let settings = [
+        "--store",
+        "memory",
+        "--log-retain",
+        "1MiB",
+        "--log-segment",
+        "4MiB",
+    ];
+    let mut cluster = Access::Open.start(2, &settings).await;
+    let client = cluster.client().await;
+    for number in 0..80 {
+        let put = Put::new("default", number.to_string(), "x".repeat(512 << 10));
+        client.write(put).await.expect("put");
+    }
+    assert_eq!(cluster.raftctl(0).run(&["snapshot", "trigger"]).code, 0);
+
+    let peer = cluster.members()[0].peer().to_owned();
+    let new = cluster.add(&[
+        "--join",
+        &peer,
+        "--store",
+        "memory",
+        "--max-memory",
+        "24MiB",
+    ]);
+    cluster.member(new).start();
+    wait_for("the newcomer is held up", async || {
+        let health = cluster.raftctl(0).run(&["health"]);
+        health.text().contains("cannot catch up").then_some(())
+    })
+    .await;
+    cluster.member(new).kill();
+    cluster.member(0).kill();
+
+    // Only its identity names the other members.
+    let data = cluster.members()[new].data().to_owned();
+    let refused = recover(&data, &["--confirm", "n3"]);
+    assert!(refused.stderr.contains("n2 has the most"), "{refused:?}");
+
+    cluster.kill_all();
+    let refused = recover(&data, &["--confirm", "n3"]);
+    assert_eq!(refused.code, 5, "{refused:?}");
+    assert!(refused.stderr.contains("n3 has no data"), "{refused:?}");
+}
 
 #[tokio::test]
 #[ignore = "test-all: the member waits 30 s for its majority"]
@@ -461,8 +547,8 @@ async fn a_damaged_survivor_with_the_most_is_not_given_up() {
 
     cluster.member(0).start();
     cluster.await_problem(0, ProblemCode::Repairing, true).await;
-    let advice = recover(&behind, &[]).text();
-    assert!(advice.contains("n1 may have writes"), "{advice}");
+    let refused = recover(&behind, &["--confirm", "n2"]);
+    assert!(refused.stderr.contains("n1 may have writes"), "{refused:?}");
 
     // The advice leads to a sound log.
     cluster.member(1).start();

@@ -245,6 +245,15 @@ impl Config {
                 && advertised.into_iter().flatten().all(is_loopback))
     }
 
+    /// Returns the addresses in `--peers` and `--join`, except that of the member `name`.
+    pub(crate) fn other_members(&self, name: &str) -> Vec<String> {
+        let peers = self.peers.iter().flat_map(|Peers(list)| list);
+        let others = peers.filter(|(peer, _)| peer != name);
+        let join = self.join.iter().flat_map(|Addresses(list)| list);
+        let addresses = others.map(|(_, address)| address).chain(join);
+        addresses.cloned().collect()
+    }
+
     /// Returns the addresses for the identity file.
     pub(crate) fn addresses(&self) -> OwnAddresses {
         let given = &self.settings;

@@ -20,7 +20,7 @@ use raftnoded_raft::{
     JoinGrant, JoinRequest, RaftMember, RequiredLevel, StopReason, Timeouts, announce_difference,
     formation::{self, FormationError},
     log::LogStore,
-    peer::{discovery, neighbourhood::Viewpoint},
+    peer::{discovery, neighbourhood::find_foreign},
     types::{MemberInfo, TargetRole},
 };
 use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
@@ -195,21 +195,17 @@ impl Node {
             return Ok(());
         }
 
-        let viewpoint = Viewpoint {
-            keys: self.keys.as_deref(),
-            own: Some(cluster_id),
-            old: None,
-        };
-        let found = viewpoint.look(&self.other_members(), Timeouts::CALL).await;
-        let Some(stranger) = found.strangers.first() else {
+        let (keys, addresses) = (self.keys.as_deref(), self.other_members());
+        let foreign = find_foreign(keys, &[cluster_id], &addresses, Timeouts::CALL).await;
+        let Some(other) = foreign.first() else {
             return Ok(());
         };
         let message = format!(
-            "this data directory holds its own cluster {cluster_id:032x}, but {stranger}, and clients \
+            "this data directory holds its own cluster {cluster_id:032x}, but {other}, and clients \
              must not find two clusters. If this directory has the data that you want, stop all nodes of that \
              cluster, and start again. If that cluster has it and works, keep this directory, and add this node: start it with a new \
              --data-dir and --join {}{}. To start its own cluster anyway, omit --peers and --join",
-            stranger.address,
+            other.address,
             self.token_advice()
         );
         Err(Failure::new(DATA, message))
@@ -241,14 +237,7 @@ impl Node {
 
     /// Returns the addresses of other members in the settings.
     fn other_members(&self) -> Vec<String> {
-        let join = self.config.join.iter();
-        let join = join.flat_map(|Addresses(list)| list.iter().cloned());
-        let peers = self.config.peers.iter().flat_map(|Peers(list)| list);
-        let others = peers.filter(|(name, _)| *name != self.identity.name);
-        others
-            .map(|(_, address)| address.clone())
-            .chain(join)
-            .collect()
+        self.config.other_members(&self.identity.name)
     }
 
     /// Returns all addresses where other members may be.
@@ -400,15 +389,6 @@ impl Node {
             }
 
             // The remaining reasons are not stored, so they do not bar a later start by themselves.
-            StopReason::SecondRecovery { name, address } => Failure::new(
-                DATA,
-                format!(
-                    "`raftnoded recover` has made this member a new cluster, but {name} at {address} was recovered, too, \
-                     and has no less data. A cluster needs only one recovery, and this one has no writes. Keep this \
-                     directory, and start the node with a new --data-dir and --join {address}{token}"
-                ),
-            ),
-
             StopReason::Copied {
                 client_address,
                 peer_address,
@@ -423,26 +403,30 @@ impl Node {
             ),
 
             StopReason::Replaced {
-                name,
-                address,
-                cluster_id: successor,
-            } => Failure::new(
+                by,
+                cluster_id: other,
+                ..
+            } if other == membership.replaces => Failure::new(
                 DATA,
                 format!(
-                    "this member belongs to cluster {cluster_id:032x}, which was replaced: {name} at \
-                     {address} continues it as cluster {successor:032x}. To add this node to that \
-                     cluster, start it with a new --data-dir and --join {address}{token}. Keep {path}, which may \
-                     have later writes. If the recovery was a mistake, stop {name} and all other members of its cluster, \
-                     and start this member again"
+                    "`raftnoded recover` has made this member a new cluster, but {by} are still a majority of the old one. \
+                     The new cluster has no writes. Put back the directory that the recovery has kept, and start again. Or start \
+                     this node with a new --data-dir, --join and --rejoin{token}"
                 ),
             ),
 
-            StopReason::NeedlessRecovery { majority } => Failure::new(
+            StopReason::Replaced {
+                by,
+                address,
+                cluster_id: other,
+            } => Failure::new(
                 DATA,
                 format!(
-                    "`raftnoded recover` has made this member a new cluster, but {majority} are still a majority of the old one. \
-                     The new cluster has no writes. Put back the directory that the recovery has kept, and start again. Or start \
-                     this node with a new --data-dir, --join and --rejoin{token}"
+                    "this member belongs to cluster {cluster_id:032x}, which was replaced: {by} at \
+                     {address} continues its data as cluster {other:032x}. To add this node to that \
+                     cluster, start it with a new --data-dir and --join {address}{token}. Keep {path}, which may \
+                     have later writes. If that recovery was a mistake, stop {by} and all other members of its cluster, \
+                     and start this member again"
                 ),
             ),
         }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use clap::Args;
+use common::json::time::date_in_seconds;
 use raftnoded_base::{
     process::{
         failure::{Failure, REJECTED, SETTINGS},
@@ -27,7 +28,7 @@ use super::{
     },
     print, print_error,
     source::SourceArguments,
-    survivors::{self, Comparison, place},
+    survivors::{Comparison, place},
 };
 use crate::{
     config::{Config, Options, host_name, invalid},
@@ -78,8 +79,9 @@ backup, or with --latest or --before for a base and its log. It may need room fo
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
-The command asks the other members, and refuses while a majority answers, or one of them was already recovered. \
-Without --confirm, the command shows what it would do and what may be lost, and changes nothing. On a terminal \
+The command asks the other members, also at the addresses in --peers and --join. It refuses while a majority \
+answers, or one of them has more data or was already recovered. It also refuses a new member without data. \
+Without --confirm, it shows the date of the last write and what may be lost, and changes nothing. On a terminal \
 it then asks for confirmation. The old files are kept beside the directory, or in it if it is a mount point.
 
 If several members survive, recover only the one with the most data. The command compares this member with those \
@@ -237,9 +239,8 @@ fn store_settings(
     remember(data_dir, addresses, &lasting, authority)
 }
 
-/// Adds the addresses and settings that a start of the survivor would have used.
-fn of_survivor(given: &Options, config: &Config, last: Option<OwnAddresses>) -> Options {
-    let mut all = given.clone().or(config.lasting.options.clone());
+/// Adds the addresses of the survivor's `last` start, unless the user has chosen some.
+fn with_addresses(mut all: Options, last: Option<OwnAddresses>) -> Options {
     if let Some(last) = last.filter(|_| !has_address(&all)) {
         (all.listen, all.advertise) = (Some(last.listen), last.advertise);
         (all.peer_listen, all.peer_advertise) = (Some(last.peer_listen), last.peer_advertise);
@@ -477,23 +478,27 @@ pub(super) fn run_recover(
     let bump = Bump::now(arguments.bump_revision);
     print(&describe(&recovery, bump.beyond(recovery.salvaged.last)?));
     print(&bump.warning(recovery.salvaged.last));
+
+    // Compare the survivor with the nodes that run.
     let name = recovery.identity.name.clone();
-    let neighbours = runtime.block_on(recovery.look_around())?;
-    let is_barred = recovery.membership.differs || recovery.membership.removed;
-    if let Some(message) = survivors::objection(&name, is_barred, &neighbours) {
+    let (family, foreign) = runtime.block_on(recovery.look_around(config.other_members(&name)))?;
+    let members = recovery.salvaged.members.iter();
+    let comparison = Comparison {
+        name: &name,
+        last: recovery.salvaged.last,
+        has_data: recovery.has_data(),
+        is_barred: recovery.membership.differs || recovery.membership.removed,
+        voters: members.filter(|member| member.voter).count(),
+        family: &family,
+        foreign: &foreign,
+    };
+    if let Some(message) = comparison.objection() {
         if arguments.confirm.is_some() {
             return Err(Failure::new(REJECTED, message));
         }
         print(&format!("{message}\n"));
         return Ok(());
     }
-    let members = recovery.salvaged.members.iter();
-    let comparison = Comparison {
-        name: &name,
-        last: recovery.salvaged.last,
-        voters: members.filter(|member| member.voter).count(),
-        found: &neighbours,
-    };
     print(&comparison.text());
 
     match &arguments.confirm {
@@ -520,13 +525,8 @@ pub(super) fn run_recover(
             let flag = arguments
                 .bump_revision
                 .map(|bump| format!(" --bump-revision {bump}"));
-            let purpose = if comparison.is_best() {
-                "to create the new cluster"
-            } else {
-                "to give those writes up anyway"
-            };
             print(&format!(
-                "nothing was changed; {purpose}: raftnoded recover {}{} {}\n",
+                "nothing was changed; to create the new cluster: raftnoded recover {}{} {}\n",
                 settings(given, &config.data_dir, &name),
                 flag.unwrap_or_default(),
                 shell::flag("confirm", &name),
@@ -534,17 +534,19 @@ pub(super) fn run_recover(
             return Ok(());
         }
     }
-    let given = &of_survivor(given, config, recovery.identity.addresses.clone());
+
+    let all = given.clone().or(config.lasting.options.clone());
+    let start = with_addresses(all.clone(), recovery.identity.addresses.clone());
     let (cluster_id, beyond, kept) = recovery.create_cluster(bump)?;
     // The survivor keeps its CA.
-    store_settings(&config.data_dir, given, config, None)?;
+    store_settings(&config.data_dir, &all, config, None)?;
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\
          start it: raftnoded {}\n{PAUSED}",
         config.data_dir.display(),
         kept.display(),
-        settings(given, &config.data_dir, &name),
+        settings(&start, &config.data_dir, &name),
     ));
     Ok(())
 }
@@ -587,11 +589,18 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
         )
     });
 
+    let revision = found.last.map_or(0, |last| last.index);
+    let last_write = match found.date.map(date_in_seconds) {
+        Some(date) => format!("revision {revision}, {date}"),
+        None => format!("revision {revision}, without a date"),
+    };
+
     let mut text = String::new();
     let _ = write!(
         text,
         "member           {name}, id {own}, store {}\n\
          cluster          {:032x}\n\
+         last write       {last_write}\n\
          given up         {others}\n\
          state on disk    {}\n\
          known committed  {}\n\

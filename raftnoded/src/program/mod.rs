@@ -244,9 +244,10 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
             None => failure,
         })?;
 
-    // `init`, `restore` and `recover` create a cluster of one, so they reject settings that name other members.
+    // `init` and `restore` create a cluster of one, so they reject settings that name other members. `recover` asks those.
     match arguments.command {
         None | Some(Command::Config(_)) => config.lasting.check_omitted(&given)?,
+        Some(Command::Recover(_)) => {}
         Some(_) => maintenance::check(&config)?,
     }
 

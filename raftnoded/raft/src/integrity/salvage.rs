@@ -5,14 +5,14 @@ use std::{io, sync::atomic::AtomicU64};
 use common::types::Member;
 use openraft::{EntryPayload, storage::RaftLogStorage};
 use raftnoded_base::engine::Engine;
-use raftnoded_state::state_machine::Position;
+use raftnoded_state::state_machine::{self, Position};
 
 use crate::{
     storage::{
         log::{LogStore, RawEntry, damaged::DamagedLog},
         machine::{self, DecodedEntry},
     },
-    types::{LogId, position},
+    types::{AppliedMembers, LogId, position},
 };
 
 /// Bytes of entries applied at a time.
@@ -29,6 +29,10 @@ pub struct Salvaged {
     pub last: Option<Position>,
     /// The members of the latest membership.
     pub members: Vec<Member>,
+    /// The highest id that a member has had so far.
+    pub highest_id: u64,
+    /// The date of the last write, in milliseconds since 1970. Early releases have stored none.
+    pub date: Option<u64>,
 }
 
 impl Salvaged {
@@ -59,7 +63,17 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
         let steps = steps.collect::<io::Result<_>>()?;
         machine::apply(engine, steps, &AtomicU64::default())?;
     }
-    let membership = machine::applied_state(engine)?.members.membership;
+
+    // A state without dates counts them like its clock, from zero.
+    let state = engine.snapshot();
+    let date = state_machine::date(&*state).map_err(io::Error::other)?;
+    let has_dates = date > state_machine::clock(&*state).map_err(io::Error::other)?;
+
+    let AppliedMembers {
+        membership,
+        highest_id,
+        ..
+    } = machine::applied_state(engine)?.members;
     let voters: Vec<u64> = membership.voter_ids().collect();
     Ok(Salvaged {
         applied: applied.map(position),
@@ -69,6 +83,8 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
             .nodes()
             .map(|(id, info)| info.to_member(*id, voters.contains(id)))
             .collect(),
+        highest_id,
+        date: has_dates.then_some(date),
     })
 }
 

@@ -34,8 +34,8 @@ use super::{
     },
     membership::{
         changes::Changes, handover::Handover, introductions::Introductions, lookout::Lookout,
-        neighbours::Neighbours, notifier::Notifier, placement::Placement, predecessor::Predecessor,
-        proposals::Proposals, requests::Requests, upgrade::Upgrade,
+        neighbours::Neighbours, notifier::Notifier, placement::Placement, proposals::Proposals,
+        requests::Requests, upgrade::Upgrade,
     },
     peer::protocol::{Answer, Question, Standing},
     space::free::FreeSpace,
@@ -62,7 +62,6 @@ pub struct RaftMember {
     requests: Arc<Requests>,
     lookout: Arc<Lookout>,
     introductions: Arc<Introductions>,
-    predecessor: Arc<Predecessor>,
     neighbours: Arc<Neighbours>,
     upgrade: Arc<Upgrade>,
     proposals: Arc<Proposals>,
@@ -121,8 +120,7 @@ impl RaftMember {
         let placement = Placement::new(&consensus, &replication, &handover);
         let introductions = Introductions::new(&consensus, &keyring);
         let lookout = Lookout::new(&consensus, &keyring, &contact, &requests);
-        let predecessor = Predecessor::new(&consensus, server.node().replaces);
-        let neighbours = Neighbours::new(&consensus, &predecessor);
+        let neighbours = Neighbours::new(&consensus, server.node().replaces);
         let upgrade = Upgrade::new(&consensus, &changes, required);
         let proposals = Proposals::new(&consensus, &upgrade);
 
@@ -153,7 +151,6 @@ impl RaftMember {
             requests,
             lookout,
             introductions,
-            predecessor,
             neighbours,
             upgrade,
             proposals,
@@ -261,9 +258,7 @@ impl RaftMember {
         Standing {
             last: self.consensus.log().last(),
             round_trips: self.consensus.timing().round_trips(membership.voter_ids()),
-            predecessor: self.predecessor.cluster(),
-            recovered_at: self.predecessor.recovered_at(),
-            is_unused: self.predecessor.is_unused(),
+            ..self.neighbours.recovery()
         }
     }
 

@@ -163,7 +163,7 @@ impl PeerServer {
             }
             Phase::Member(own) => {
                 node.state = own.callers.node_state();
-                node.replaces = own.predecessor.claim();
+                node.replaces = own.neighbours.replaces();
             }
         }
         node

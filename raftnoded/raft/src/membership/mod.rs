@@ -34,7 +34,6 @@ pub(crate) mod placement;
 mod plan;
 pub(crate) mod predecessor;
 pub(crate) mod proposals;
-mod recurring;
 pub(crate) mod requests;
 mod situation;
 pub(crate) mod upgrade;

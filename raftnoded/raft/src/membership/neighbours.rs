@@ -6,8 +6,8 @@
 //! - those in its settings, while it is the only member,
 //! - those of the cluster that it was recovered from, and of its last member that has called.
 //!
-//! It also notices the members of another cluster that keep calling it. A finding raises an alarm, because both
-//! clusters may have data. Only a recovery without writes stops, and only for a cluster with no less data.
+//! It also notices the members of another cluster that call it. Then [`decide`] raises an alarm, because both clusters
+//! may have data. Only a recovery without writes stops, and only for a cluster with no less data.
 
 use std::{
     cmp::Ordering,
@@ -18,12 +18,14 @@ use std::{
 
 use common::types::{Problem, ProblemCode};
 use parking_lot::Mutex;
-use raftnoded_state::state_machine::Position;
 
-use super::{predecessor::Predecessor, recurring::Recurring};
+use super::predecessor::Predecessor;
 use crate::{
     core::consensus::Consensus,
-    peer::neighbourhood::{Neighbourhood, Relative, Viewpoint},
+    peer::{
+        neighbourhood::{Family, Neighbour, find_family, find_foreign},
+        protocol::Standing,
+    },
     timing::Timeouts,
     types::{MemberId, errors::StopReason},
 };
@@ -33,6 +35,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause between two looks for the old cluster, once the recovered one has grown and found nothing.
 const LATER_EVERY: Duration = Duration::from_secs(60);
+
+/// How long a call from another cluster counts. Members check their links more often.
+const CALL_COUNTS_FOR: Duration = Duration::from_secs(6);
 
 /// The remedy if both clusters have the data from before a recovery.
 const KEEP_ONE: &str =
@@ -44,55 +49,84 @@ const GIVE_UP_OLD: &str = "if that was intended, stop this member and keep its d
 /// Looks for other clusters.
 pub(crate) struct Neighbours {
     consensus: Arc<Consensus>,
-    predecessor: Arc<Predecessor>,
+    predecessor: Option<Predecessor>,
+    seen: Mutex<Seen>,
+}
+
+#[derive(Default)]
+struct Seen {
     /// The result of the last look.
-    found: Mutex<Option<Problem>>,
-    /// The members of other clusters that expect one of theirs here.
-    callers: Mutex<Recurring<MemberId>>,
-    /// The address of a member of the old cluster, and when it has called. It may have joined or moved while the survivor
-    /// was down.
-    old_caller: Mutex<Option<(String, Instant)>>,
+    alarm: Option<Problem>,
+    /// The last call from a cluster other than the predecessor.
+    call: Option<(MemberId, Instant)>,
+    /// The address of the last old member that has called. It may have joined or moved while the survivor was down.
+    old_caller: Option<String>,
+    /// The predecessor is not asked before this time.
+    pause_until: Option<Instant>,
 }
 
 impl Neighbours {
-    pub(crate) fn new(consensus: &Arc<Consensus>, predecessor: &Arc<Predecessor>) -> Arc<Self> {
+    /// `predecessor` is the cluster that this one was recovered from.
+    pub(crate) fn new(consensus: &Arc<Consensus>, predecessor: Option<u128>) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
-            predecessor: Arc::clone(predecessor),
-            found: Mutex::default(),
-            callers: Mutex::new(Recurring::new()),
-            old_caller: Mutex::default(),
+            predecessor: predecessor.map(|cluster| Predecessor::read(consensus, cluster)),
+            seen: Mutex::default(),
         })
+    }
+
+    /// Returns the fields of this member's [`Standing`] that describe its recovery.
+    pub(crate) fn recovery(&self) -> Standing {
+        let old = self.predecessor.as_ref();
+        Standing {
+            predecessor: old.map(|old| old.cluster),
+            recovered_at: old.and_then(|old| old.recovered_at),
+            is_unused: old.is_some_and(|old| old.is_recovery_unused(&self.consensus)),
+            ..Standing::default()
+        }
+    }
+
+    /// Returns the cluster whose members must stop for this one.
+    pub(crate) fn replaces(&self) -> Option<u128> {
+        let old = self.predecessor.as_ref()?;
+        old.is_replaced(&self.consensus).then_some(old.cluster)
     }
 
     /// Looks once before the member serves, if the result could stop it.
     pub(crate) async fn check_before_start(&self) {
-        if self.predecessor.is_unused() {
+        if self.recovery().is_unused {
             let timeout = Timeouts::first_call(self.consensus.settings().election_timeout);
-            self.check(true, timeout).await;
+            self.check(timeout).await;
         }
     }
 
     /// Looks regularly, until consensus stops.
     pub(crate) async fn watch(self: Arc<Self>) {
-        let mut asked_old = Instant::now();
         while self.consensus.is_running() {
             tokio::time::sleep(LOOK_EVERY).await;
-
-            let is_urgent =
-                self.is_alone() || self.found.lock().is_some() || self.old_caller().is_some();
-            let asks_old = is_urgent || asked_old.elapsed() >= LATER_EVERY;
-            self.check(asks_old, Timeouts::CALL).await;
-            if asks_old {
-                asked_old = Instant::now();
-            }
+            self.check(Timeouts::CALL).await;
         }
     }
 
-    /// Returns the address of a member of the old cluster that has called lately.
-    fn old_caller(&self) -> Option<String> {
-        let (address, called) = self.old_caller.lock().clone()?;
-        (called.elapsed() < LATER_EVERY).then_some(address)
+    /// Looks, and acts on the verdict.
+    async fn check(&self, timeout: Duration) {
+        let (keys, cluster) = (self.consensus.keys(), self.consensus.id().cluster);
+        let mut known = vec![cluster];
+        known.extend(self.predecessor.as_ref().map(|old| old.cluster));
+        let addresses = self.own_addresses();
+        let (family, foreign) = tokio::join!(
+            self.look_for_family(&addresses, timeout),
+            find_foreign(keys, &known, &addresses, timeout)
+        );
+
+        self.seen.lock().alarm = match decide(cluster, &self.recovery(), &family, &foreign) {
+            Some(Verdict::Stop(reason)) => return self.consensus.request_stop(reason),
+            Some(Verdict::Alarm(problem)) => Some(problem),
+            None => None,
+        };
+        if let Some((old, majority)) = self.predecessor.as_ref().zip(family.majority) {
+            old.note_majority(&self.consensus, majority).await;
+        }
     }
 
     /// Returns whether the cluster has never had another member. One that has just joined knows no member at all.
@@ -101,7 +135,7 @@ impl Neighbours {
     }
 
     /// Returns the addresses at which no other cluster belongs.
-    fn own_addresses(&self) -> BTreeSet<String> {
+    fn own_addresses(&self) -> Vec<String> {
         let mut members = self.consensus.effective_members();
         members.retain(|id, _| {
             let checks = self.consensus.peers().checks(*id);
@@ -113,124 +147,105 @@ impl Neighbours {
         // Once the cluster has grown, its operator may give these addresses to anything else.
         if self.is_alone() {
             addresses.extend(self.consensus.settings().hints.iter().cloned());
-            addresses.extend(self.predecessor.addresses().iter().cloned());
+            addresses.extend(
+                self.predecessor
+                    .iter()
+                    .flat_map(|old| old.addresses.clone()),
+            );
         }
         addresses.remove(&self.consensus.settings().peer_address);
-        addresses
+        Vec::from_iter(addresses)
     }
 
-    async fn check(&self, asks_old: bool, timeout: Duration) {
-        // Look.
-        let own_addresses = self.own_addresses();
-        let mut addresses = own_addresses.clone();
-        if asks_old {
-            addresses.extend(self.predecessor.addresses().iter().cloned());
-            addresses.extend(self.old_caller());
-        }
-        let cluster = self.consensus.id().cluster;
-        let viewpoint = Viewpoint {
-            keys: self.consensus.keys(),
-            own: Some(cluster),
-            old: self.predecessor.cluster(),
+    /// Looks for the predecessor and its other descendants: always at the `own` addresses, and at times at the old ones.
+    async fn look_for_family(&self, own: &[String], timeout: Duration) -> Family {
+        let Some(old) = &self.predecessor else {
+            return Family::default();
         };
-        let mut found = viewpoint.look(&Vec::from_iter(addresses), timeout).await;
-        found
-            .strangers
-            .retain(|stranger| own_addresses.contains(&stranger.address));
 
-        // Act.
-        let own = Origin {
-            cluster,
-            predecessor: self.predecessor.cluster(),
-            recovered_at: self.predecessor.recovered_at(),
-        };
-        if self.predecessor.is_unused()
-            && let Some(reason) = reason_to_give_way(own, &found)
+        let mut addresses = own.to_vec();
         {
-            return self.consensus.request_stop(reason);
+            let (mut seen, now) = (self.seen.lock(), Instant::now());
+            if self.is_alone() || seen.alarm.is_some() || seen.pause_until <= Some(now) {
+                addresses.extend(old.addresses.iter().chain(&seen.old_caller).cloned());
+                seen.pause_until = Some(now + LATER_EVERY);
+            }
         }
-        *self.found.lock() = alarm(own, &found);
-        if let Some(majority) = found.old_majority {
-            self.predecessor.drop_claim(majority).await;
-        }
+        find_family(self.consensus.keys(), old.cluster, addresses, timeout).await
     }
 
     /// Records a call from another cluster that lists this address as a member.
     pub(crate) fn note_caller(&self, caller: MemberId, address: Option<String>) {
-        if Some(caller.cluster) != self.predecessor.cluster() {
-            return self.callers.lock().note(caller, Instant::now());
-        }
-
-        // A minority of the old cluster also keeps calling, until it gives way. The next look tells it from a majority.
-        if let Some(address) = address {
-            *self.old_caller.lock() = Some((address, Instant::now()));
+        let mut seen = self.seen.lock();
+        match &self.predecessor {
+            // A minority of the old cluster also calls, until it stops. The next look tells it from a majority.
+            Some(old) if old.cluster == caller.cluster => {
+                seen.old_caller = address.or(seen.old_caller.take());
+                seen.pause_until = None;
+            }
+            _ => seen.call = Some((caller, Instant::now())),
         }
     }
 
     /// Reports that clients may find two clusters.
     pub(crate) fn problem(&self) -> Option<Problem> {
-        self.found.lock().clone().or_else(|| {
-            let MemberId { cluster, node, .. } = self.callers.lock().get(Instant::now())?;
+        let seen = self.seen.lock();
+        seen.alarm.clone().or_else(|| {
+            let (MemberId { cluster, node, .. }, called) = seen.call?;
             let message = format!(
                 "member {node} of cluster {cluster:032x} expects a member of that cluster here, and may have data \
                  that this one lacks"
             );
-            Some(Problem::new(ProblemCode::SecondCluster, message))
+            let problem = Problem::new(ProblemCode::SecondCluster, message);
+            (called.elapsed() < CALL_COUNTS_FOR).then_some(problem)
         })
     }
 }
 
-/// The id of this cluster, and the recovery that created it.
-#[derive(Clone, Copy)]
-struct Origin {
+/// What a member does about a second cluster.
+#[derive(Debug)]
+enum Verdict {
+    Stop(StopReason),
+    Alarm(Problem),
+}
+
+/// Decides for a member of `cluster`. `own` describes its recovery, and `family` is that of its predecessor.
+fn decide(
     cluster: u128,
-    /// The cluster that it was recovered from.
-    predecessor: Option<u128>,
-    /// The last log entry of the survivor.
-    recovered_at: Option<Position>,
-}
-
-impl Origin {
-    /// Compares the survivor of another recovery with ours. Entries of different clusters cannot be compared.
-    fn compare(self, other: &Relative) -> Option<Ordering> {
-        let (theirs, own) = other.standing.recovered_at.zip(self.recovered_at)?;
-        (other.standing.predecessor == self.predecessor).then(|| theirs.cmp(&own))
-    }
-}
-
-/// Returns why a recovered cluster without writes must stop.
-fn reason_to_give_way(own: Origin, found: &Neighbourhood) -> Option<StopReason> {
-    if let Some(majority) = found.old_majority.clone() {
-        return Some(StopReason::NeedlessRecovery { majority });
-    }
-
-    // Two recoveries with equal data and no writes see each other, so their ids decide which one stays.
-    let is_better = |other: &&Relative| match own.compare(other) {
-        Some(Ordering::Greater) => true,
-        Some(Ordering::Equal) => !other.standing.is_unused || other.cluster > own.cluster,
-        Some(Ordering::Less) | None => false,
+    own: &Standing,
+    family: &Family,
+    foreign: &[Neighbour],
+) -> Option<Verdict> {
+    let stop_for = |other: &Neighbour, by: &str| StopReason::Replaced {
+        by: by.to_owned(),
+        address: other.address.clone(),
+        cluster_id: other.cluster.expect("the family tells its clusters"),
     };
-    let better = found.successors.iter().find(is_better)?;
-    Some(StopReason::SecondRecovery {
-        name: better.name.clone(),
-        address: better.address.clone(),
-    })
-}
-
-/// Returns the alarm for another cluster that may accept writes. A minority of the old cluster accepts none.
-fn alarm(own: Origin, found: &Neighbourhood) -> Option<Problem> {
     let problem = |what: String| {
         let message = format!("{what}: clients may write to both");
         Problem::new(ProblemCode::SecondCluster, message)
     };
 
-    if let Some(majority) = &found.old_majority {
+    // The recovery was needless. A minority of the old cluster does not count, because it accepts no writes.
+    if let Some((majority, member)) = family.majority.as_ref().zip(family.survivors.first()) {
         let what = format!("{majority} still run the cluster from before the recovery");
-        return Some(problem(what).with_remedy(KEEP_ONE));
+        return Some(match own.is_unused {
+            true => Verdict::Stop(stop_for(member, majority)),
+            false => Verdict::Alarm(problem(what).with_remedy(KEEP_ONE)),
+        });
     }
 
-    if let Some(other @ Relative { name, address, .. }) = found.successors.first() {
-        let comparison = match own.compare(other) {
+    // The old cluster has another descendant.
+    let descendants = family.descendants.iter();
+    let mut siblings = descendants.filter(|other| other.cluster != Some(cluster));
+    let better = siblings
+        .clone()
+        .find(|other| is_better(other, cluster, own));
+    if let Some(other) = better.filter(|_| own.is_unused) {
+        return Some(Verdict::Stop(stop_for(other, &other.name)));
+    }
+    if let Some(other @ Neighbour { name, address, .. }) = siblings.next() {
+        let comparison = match compare_survivors(other, own) {
             Some(Ordering::Greater) => ", from a survivor with more data",
             Some(Ordering::Less) => ", from a survivor with less data",
             Some(Ordering::Equal) | None => "",
@@ -238,79 +253,126 @@ fn alarm(own: Origin, found: &Neighbourhood) -> Option<Problem> {
         let what = format!(
             "{name} at {address} also continues the cluster from before the recovery{comparison}"
         );
-        return Some(problem(what).with_remedy(KEEP_ONE));
+        return Some(Verdict::Alarm(problem(what).with_remedy(KEEP_ONE)));
     }
 
-    // The usual remedy would stop the cluster that the operator has just created.
-    let mut strangers = found.strangers.iter();
-    if let Some(successor) = strangers.find(|other| other.succeeds(own.cluster)) {
-        let what = format!("{successor}, a later recovery or restore of this data");
-        return Some(problem(what).with_remedy(GIVE_UP_OLD));
+    // This cluster is the old one. The usual remedy would stop the cluster that the operator has just created.
+    if let Some(later) = foreign.iter().find(|other| other.supersedes(cluster)) {
+        let what = format!("{later}, a later recovery or restore of this data");
+        return Some(Verdict::Alarm(problem(what).with_remedy(GIVE_UP_OLD)));
     }
+    Some(Verdict::Alarm(problem(foreign.first()?.to_string())))
+}
 
-    let stranger = found.strangers.first()?;
-    Some(problem(stranger.to_string()))
+/// Compares the survivor of another recovery with ours. Entries of different clusters cannot be compared.
+fn compare_survivors(other: &Neighbour, own: &Standing) -> Option<Ordering> {
+    let other = other.standing.as_ref()?;
+    let (theirs, ours) = other.recovered_at.zip(own.recovered_at)?;
+    (other.predecessor == own.predecessor).then(|| theirs.cmp(&ours))
+}
+
+/// Returns whether another recovery should stay instead of the unused recovery `cluster`.
+fn is_better(other: &Neighbour, cluster: u128, own: &Standing) -> bool {
+    // Two recoveries with equal data and no writes see each other, so their ids decide.
+    let is_used = matches!(&other.standing, Some(theirs) if !theirs.is_unused);
+    let wins_tie = is_used || other.cluster > Some(cluster);
+    compare_survivors(other, own).is_some_and(|order| order.is_gt() || (order.is_eq() && wins_tie))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::peer::protocol::Standing;
+    use common::protocol::Descent;
+    use raftnoded_state::state_machine::Position;
 
-    fn at(index: u64) -> Option<Position> {
-        Some(Position { term: 1, index })
+    use super::*;
+
+    /// The cluster that decides. It was recovered from cluster 1.
+    const OWN: u128 = 5;
+
+    fn recovery(index: Option<u64>, is_unused: bool) -> Standing {
+        Standing {
+            predecessor: Some(1),
+            recovered_at: index.map(|index| Position { term: 1, index }),
+            is_unused,
+            ..Standing::default()
+        }
     }
 
-    fn beside(cluster: u128, recovered_at: Option<Position>, is_unused: bool) -> Neighbourhood {
-        let successor = Relative {
-            name: "n2".to_owned(),
-            address: "h:1".to_owned(),
-            cluster,
-            standing: Standing {
-                predecessor: Some(1),
-                recovered_at,
-                is_unused,
-                ..Standing::default()
-            },
+    fn member(cluster: u128, standing: Option<Standing>) -> Vec<Neighbour> {
+        vec![Neighbour {
+            cluster: Some(cluster),
+            standing,
+            ..Neighbour::default()
+        }]
+    }
+
+    /// Returns whether the verdict is to stop, or `None` if there is none.
+    fn stops(own: &Standing, family: &Family) -> Option<bool> {
+        decide(OWN, own, family, &[]).map(|verdict| matches!(verdict, Verdict::Stop(_)))
+    }
+
+    #[test]
+    fn a_recovery_stops_only_without_writes_and_for_one_with_no_less_data() {
+        let of_another_cluster = Standing {
+            predecessor: Some(2),
+            ..recovery(Some(10), true)
         };
-        Neighbourhood {
-            successors: vec![successor],
-            ..Neighbourhood::default()
+        let staying = [
+            recovery(Some(10), false),
+            recovery(None, true),
+            of_another_cluster,
+        ];
+
+        for (cluster, theirs, expected) in [
+            (4, recovery(Some(11), true), true),
+            (4, recovery(Some(10), false), true),
+            (6, recovery(Some(10), true), true),
+            (4, recovery(Some(10), true), false),
+            (6, recovery(Some(9), false), false),
+            (6, recovery(None, false), false),
+        ] {
+            let family = Family {
+                descendants: member(cluster, Some(theirs)),
+                ..Family::default()
+            };
+            assert_eq!(
+                stops(&recovery(Some(10), true), &family),
+                Some(expected),
+                "{family:?}"
+            );
+            for own in &staying {
+                assert_eq!(stops(own, &family), Some(false), "{family:?}");
+            }
         }
     }
 
     #[test]
-    fn a_recovery_never_gives_way_to_one_with_less_data() {
-        let own = Origin {
-            cluster: 5,
-            predecessor: Some(1),
-            recovered_at: at(10),
+    fn the_old_cluster_counts_only_with_a_majority() {
+        let mut family = Family {
+            survivors: member(1, None),
+            majority: None,
+            descendants: member(OWN, None),
         };
-        let incomparable = [
-            Origin {
-                recovered_at: None,
-                ..own
-            },
-            Origin {
-                predecessor: Some(2),
-                ..own
-            },
-        ];
+        assert_eq!(stops(&recovery(Some(10), true), &family), None);
 
-        for (other, gives_way) in [
-            (beside(4, at(11), true), true),
-            (beside(4, at(10), false), true),
-            (beside(6, at(10), true), true),
-            (beside(4, at(10), true), false),
-            (beside(6, at(9), false), false),
-            (beside(6, None, false), false),
-        ] {
-            let reason = reason_to_give_way(own, &other);
-            assert_eq!(reason.is_some(), gives_way, "{other:?}");
-            assert!(alarm(own, &other).is_some(), "{other:?}");
-            for own in incomparable {
-                assert_eq!(reason_to_give_way(own, &other), None);
-            }
+        family.majority = Some("n1, n2".to_owned());
+        for is_unused in [false, true] {
+            assert_eq!(
+                stops(&recovery(Some(10), is_unused), &family),
+                Some(is_unused)
+            );
+        }
+    }
+
+    #[test]
+    fn a_foreign_cluster_only_raises_an_alarm() {
+        for (cluster, is_later) in [(9, false), (Descent::descendant(OWN, 100), true)] {
+            let foreign = member(cluster, None);
+            let verdict = decide(OWN, &recovery(Some(10), true), &Family::default(), &foreign);
+            let Some(Verdict::Alarm(problem)) = verdict else {
+                panic!("{verdict:?}");
+            };
+            assert_eq!(problem.message.contains("a later recovery"), is_later);
         }
     }
 }

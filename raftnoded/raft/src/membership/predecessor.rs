@@ -1,15 +1,12 @@
-//! The state that a recovered member keeps about its previous cluster.
+//! What a recovered member keeps about the cluster that it was recovered from.
 //!
-//! It *claims* to replace that cluster, and old members that hear this stop. But the recovery may be a mistake. So it
-//! claims nothing while it can still [give way](super::neighbours) without a loss, and never again once it has seen the
-//! old majority run.
+//! It announces that it *replaces* that cluster, and old members that hear this stop. But the recovery may be a mistake.
+//! So it announces nothing while it can still [stop](super::neighbours) without a loss, and never again once it has seen
+//! the old majority run.
 
 use std::{
     io,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use common::protocol::{Command, Descent};
@@ -35,7 +32,7 @@ const RECOVERED_AT: &str = "recovered-at";
 const OLD_MAJORITY: &str = "old-majority";
 
 /// A cluster with more new entries than this counts as used.
-const FEW_ENTRIES: u64 = 100;
+const FEW_ENTRIES: usize = 100;
 
 /// Stores the addresses of the old members, and the `last` log entry of the survivor, in the files of a recovered member.
 pub fn remember_predecessor(
@@ -47,88 +44,57 @@ pub fn remember_predecessor(
     files.replace(RECOVERED_AT, codec::encode(&last))
 }
 
-struct Usage {
-    is_used: bool,
-    /// The last index that is known not to be a write.
-    checked: u64,
-}
-
-/// The cluster that this one was recovered from, if there is one.
-pub(crate) struct Predecessor {
-    consensus: Arc<Consensus>,
-    cluster: Option<u128>,
-    addresses: Vec<String>,
-    recovered_at: Option<Position>,
-    usage: Mutex<Usage>,
-    has_dropped_claim: AtomicBool,
+/// The cluster that this one was recovered from.
+pub(super) struct Predecessor {
+    pub(super) cluster: u128,
+    /// The addresses of its other members.
+    pub(super) addresses: Vec<String>,
+    /// The last log entry of the survivor. A recovery by a release before 0.6 has not noted it.
+    pub(super) recovered_at: Option<Position>,
+    /// The index up to which the new log is known to have no write, or `None` once it has one.
+    unused_until: Mutex<Option<u64>>,
+    has_seen_majority: AtomicBool,
 }
 
 impl Predecessor {
-    pub(crate) fn new(consensus: &Arc<Consensus>, cluster: Option<u128>) -> Arc<Self> {
+    pub(super) fn read(consensus: &Consensus, cluster: u128) -> Self {
         let files = consensus.files();
-        Arc::new(Self {
-            consensus: Arc::clone(consensus),
+        Self {
             cluster,
             addresses: files.read(ADDRESSES).lines().map(str::to_owned).collect(),
             recovered_at: codec::decode(&files.read_bytes(RECOVERED_AT)).unwrap_or_default(),
-            usage: Mutex::new(Usage {
-                is_used: false,
-                checked: Descent::restored_at(consensus.id().cluster),
-            }),
-            has_dropped_claim: AtomicBool::new(!files.read(OLD_MAJORITY).is_empty()),
-        })
-    }
-
-    pub(crate) fn cluster(&self) -> Option<u128> {
-        self.cluster
-    }
-
-    /// Returns the addresses of the other old members.
-    pub(super) fn addresses(&self) -> &[String] {
-        &self.addresses
-    }
-
-    /// Returns the last log entry of the survivor. A recovery by a release before 0.6 has not noted it.
-    pub(crate) fn recovered_at(&self) -> Option<Position> {
-        self.recovered_at
-    }
-
-    /// Returns the cluster whose members must stop.
-    pub(crate) fn claim(&self) -> Option<u128> {
-        self.cluster
-            .filter(|_| !self.is_unused() && !self.has_dropped_claim.load(Relaxed))
-    }
-
-    /// Returns whether this is a recovered cluster that can stop without a loss. It reads only a few entries, and none
-    /// after the first write.
-    pub(crate) fn is_unused(&self) -> bool {
-        if self.cluster.is_none() {
-            return false;
+            unused_until: Mutex::new(Some(Descent::restored_at(consensus.id().cluster))),
+            has_seen_majority: AtomicBool::new(!files.read(OLD_MAJORITY).is_empty()),
         }
-
-        let (usage, log) = (&mut *self.usage.lock(), self.consensus.log());
-        let last = log.last_index();
-        if !usage.is_used && last > usage.checked {
-            let is_new_write =
-                |entry: &EntryInfo| entry.index > usage.checked && is_write(&entry.content);
-            let entries = log.tail(FEW_ENTRIES as usize).unwrap_or_default();
-            let are_all = entries
-                .first()
-                .is_some_and(|first| first.index <= usage.checked + 1);
-            usage.is_used = !are_all || entries.iter().any(is_new_write);
-            usage.checked = last;
-        }
-        !usage.is_used && self.consensus.applied_members().highest_id <= 1
     }
 
-    /// Drops the claim for good, because these members of the old cluster are a majority.
-    pub(super) async fn drop_claim(&self, majority: String) {
-        if self.has_dropped_claim.swap(true, Relaxed) {
+    /// Returns whether the old members must stop.
+    pub(super) fn is_replaced(&self, consensus: &Consensus) -> bool {
+        !self.is_recovery_unused(consensus) && !self.has_seen_majority.load(Relaxed)
+    }
+
+    /// Returns whether the new cluster has no write and no second member, so that it can stop without a loss. It reads
+    /// only a few entries, and none after the first write.
+    pub(super) fn is_recovery_unused(&self, consensus: &Consensus) -> bool {
+        let mut unused_until = self.unused_until.lock();
+        let last = consensus.log().last_index();
+        if let Some(checked) = unused_until.filter(|checked| *checked < last) {
+            let tail = consensus.log().tail(FEW_ENTRIES).unwrap_or_default();
+            let is_complete = tail.first().is_some_and(|first| first.index <= checked + 1);
+            let mut new = tail.iter().filter(|entry| entry.index > checked);
+            *unused_until = (is_complete && !new.any(is_write)).then_some(last);
+        }
+        unused_until.is_some() && consensus.applied_members().highest_id <= 1
+    }
+
+    /// Notes for good that these members of the old cluster run, and are a majority.
+    pub(super) async fn note_majority(&self, consensus: &Consensus, majority: String) {
+        if self.has_seen_majority.swap(true, Relaxed) {
             return;
         }
 
         tracing::error!(majority, "the cluster from before the recovery still runs");
-        let files = self.consensus.files().clone();
+        let files = consensus.files().clone();
         if let Ok(Err(error)) = run_blocking(move || files.replace(OLD_MAJORITY, majority)).await {
             tracing::warn!(%error, "cannot note that the old cluster runs");
         }
@@ -136,16 +102,14 @@ impl Predecessor {
 }
 
 /// Returns whether an entry is the write of a client.
-fn is_write(content: &Content) -> bool {
-    let Content::Command(command) = content else {
+fn is_write(entry: &EntryInfo) -> bool {
+    let Content::Command(encoded) = &entry.content else {
         return false;
     };
-    !matches!(
-        Proposal::decode(command).map(|it| it.action),
-        Ok(Action::Upkeep(_)
-            | Action::Write {
-                command: Command::RaiseLevel(_) | Command::OpenSession(_),
-                ..
-            })
-    )
+    match Proposal::decode(encoded).map(|proposal| proposal.action) {
+        Ok(Action::Write { command, .. }) => {
+            !matches!(command, Command::RaiseLevel(_) | Command::OpenSession(_))
+        }
+        action => !matches!(action, Ok(Action::Upkeep(_))),
+    }
 }

@@ -125,12 +125,12 @@ pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Op
             return None;
         };
 
-        // Another cluster counts only if it claims to replace this one, and no majority of this one is running.
+        // Another cluster counts only if it says that it replaces this one, and no majority of this one is running.
         if *cluster_id != own.cluster {
             let is_replaced = node.replaces == Some(own.cluster)
                 && running_majority(own.cluster, Some(own.node), nodes).is_none();
             return is_replaced.then(|| StopReason::Replaced {
-                name: node.name.clone(),
+                by: node.name.escape_debug().to_string(),
                 address: address.clone(),
                 cluster_id: *cluster_id,
             });

@@ -1,12 +1,12 @@
-//! Finds out which other clusters run at some addresses, and how they are related to this one.
+//! Finds the members of other clusters at some addresses.
 //!
 //! Clients must not find two clusters. There are several ways to get a second one:
 //!
-//! | cause | the other nodes are |
+//! | cause | found by |
 //! | --- | --- |
-//! | A recovery was needless, because the majority was only out of reach. | the old majority |
-//! | Two survivors were recovered, or a backup was restored beside a recovery. | successors of the old cluster |
-//! | A backup was restored on each machine, or emptied founders have formed a new cluster. | strangers |
+//! | A recovery was needless, because the majority was only out of reach. | [`find_family`] |
+//! | Two survivors were recovered, or a backup was restored beside a recovery. | [`find_family`] |
+//! | A backup was restored on each machine, or emptied founders have formed a new cluster. | [`find_foreign`] |
 //!
 //! `raftnoded recover`, the first start of a cluster of one, and running members all ask in the same way.
 
@@ -15,196 +15,139 @@ use std::{fmt, io, time::Duration};
 use common::protocol::Descent;
 use futures::future::join_all;
 use raftnoded_base::tls::Keys;
-use raftnoded_state::state_machine::Position;
 
 use super::{
     discovery::{running_majority, survey},
     protocol::{self, Expected, Found, NodeInfo, NodeState, Reply, Request, Standing, identify},
 };
 
-/// The nodes of other clusters.
+/// A node of another cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Neighbourhood {
-    /// The names of the survivors, if they are a majority of the old cluster.
-    pub old_majority: Option<String>,
-    /// The running members of the old cluster.
-    pub survivors: Vec<Relative>,
-    /// The members of other clusters that continue the old one.
-    pub successors: Vec<Relative>,
-    /// The members of unrelated clusters. Their replies are not authenticated, so they must not stop a cluster that
-    /// runs.
-    pub strangers: Vec<Stranger>,
-}
-
-/// A member of the old cluster, or of a successor. In a closed cluster, it has a certificate of the same CA.
-#[derive(Clone, Debug)]
-pub struct Relative {
+pub struct Neighbour {
     /// Escaped for a message.
     pub name: String,
     pub address: String,
-    pub cluster: u128,
-    /// It is empty if the member has not told it.
-    pub(crate) standing: Standing,
+    /// The id of its cluster, unless it refuses to tell.
+    pub cluster: Option<u128>,
+    /// The end of its log, and its recovery. A member that is starting or in a repair does not tell them.
+    pub standing: Option<Standing>,
 }
 
-impl Relative {
-    /// Returns its last log entry, if it has told that.
-    pub fn last(&self) -> Option<Position> {
-        self.standing.last
-    }
-}
-
-/// A node that belongs to another cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stranger {
-    pub address: String,
-    /// Its name and its cluster. A closed cluster with another CA does not tell them.
-    known: Option<(String, u128)>,
-}
-
-impl Stranger {
-    /// Returns whether its cluster was recovered or restored from another one.
-    pub(crate) fn succeeds(&self, cluster: u128) -> bool {
-        let known = self.known.as_ref();
-        known.is_some_and(|(_, own)| descends_from(*own, cluster))
-    }
-}
-
-/// The id of a cluster shows its ancestry, unless an early release has created it.
-fn descends_from(cluster: u128, ancestor: u128) -> bool {
-    let lineage = |id: u128| Descent::of(&format!("{id:x}"));
-    lineage(cluster).succeeds(lineage(ancestor))
-}
-
-impl fmt::Display for Stranger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = &self.address;
-        match &self.known {
-            Some((name, cluster_id)) => {
-                let name = name.escape_debug();
-                write!(
-                    f,
-                    "{name} at {address} belongs to cluster {cluster_id:032x}"
-                )
-            }
-            None => write!(f, "the node at {address} belongs to another cluster"),
-        }
-    }
-}
-
-/// The asker.
-#[derive(Clone, Copy)]
-pub struct Viewpoint<'a> {
-    pub keys: Option<&'a Keys>,
-    /// Its cluster, unless a recovery has yet to create it.
-    pub own: Option<u128>,
-    /// The cluster that the recovery gives up.
-    pub old: Option<u128>,
-}
-
-impl Viewpoint<'_> {
-    /// Asks the nodes at some addresses, and the members of the old cluster that they name.
-    pub async fn look(self, addresses: &[String], timeout: Duration) -> Neighbourhood {
-        let strangers = addresses
-            .iter()
-            .map(|address| self.find_stranger(address, timeout));
-        let (mut found, strangers) = tokio::join!(
-            self.find_relatives(addresses, timeout),
-            join_all(Vec::from_iter(strangers))
-        );
-
-        let is_successor = |stranger: &Stranger| {
-            let cluster = stranger.known.as_ref().map(|(_, cluster)| *cluster);
-            found
-                .successors
-                .iter()
-                .any(|successor| Some(successor.cluster) == cluster)
-        };
-        let strangers = strangers.into_iter().flatten();
-        found.strangers = strangers
-            .filter(|stranger| !is_successor(stranger))
-            .collect();
-        found
-    }
-
-    async fn find_relatives(self, addresses: &[String], timeout: Duration) -> Neighbourhood {
-        let Some(old) = self.old else {
-            return Neighbourhood::default();
-        };
-
-        // A valid certificate is enough, because the old cluster may have members that this one never knew.
-        let nodes = survey(self.keys, |_| true, old, addresses.to_vec(), timeout).await;
-        let asking = nodes
-            .iter()
-            .map(|(address, node)| self.as_relative(old, address, node, timeout));
-        let relatives = join_all(Vec::from_iter(asking)).await.into_iter().flatten();
-
-        let (survivors, successors) = relatives.partition(|relative| relative.cluster == old);
-        Neighbourhood {
-            old_majority: running_majority(old, None, &nodes),
-            survivors,
-            successors,
-            strangers: Vec::new(),
-        }
-    }
-
-    async fn as_relative(
-        self,
-        old: u128,
-        address: &str,
-        node: &NodeInfo,
-        timeout: Duration,
-    ) -> Option<Relative> {
-        let NodeState::Member {
-            cluster_id: cluster,
-            ..
-        } = node.state
-        else {
+impl Neighbour {
+    /// Returns `None` for a node without a cluster.
+    fn new(address: &str, node: &NodeInfo) -> Option<Self> {
+        let NodeState::Member { cluster_id, .. } = node.state else {
             return None;
         };
-
-        let succeeds = node.replaces == Some(old) || descends_from(cluster, old);
-        if Some(cluster) == self.own || !(cluster == old || succeeds) {
-            return None;
-        }
-
-        let standing = protocol::describe(self.keys, address, Expected::Certified, timeout);
-        Some(Relative {
+        Some(Self {
             name: node.name.escape_debug().to_string(),
             address: address.to_owned(),
-            cluster,
-            standing: standing.await.unwrap_or_default(),
+            cluster: Some(cluster_id),
+            standing: None,
         })
     }
 
-    /// Returns the node at an address if it belongs neither to this cluster nor to the old one, whatever its key is.
-    async fn find_stranger(self, address: &str, timeout: Duration) -> Option<Stranger> {
-        let expected = Expected::Anyone;
-        let asked = protocol::ask(self.keys, address, expected, Request::Identify, timeout);
-        let node = match asked.await {
-            Ok(Reply::Node(node)) => Some(*node),
-            Ok(Reply::Refused { .. }) => None,
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return None,
-            // It may be a client port, or a node without TLS.
-            _ => match identify(None, address, expected, timeout).await {
-                Found::Node(node) => Some(*node),
-                Found::ClientPort { peer_address, .. } => {
-                    let found = identify(None, &peer_address, expected, timeout).await;
-                    Some(found.node().ok()?)
-                }
-                Found::Refused(_) | Found::Nothing(_) => return None,
-            },
-        };
-
-        let is_other = |cluster| ![self.own, self.old].contains(&Some(cluster));
-        let known = match node.map(|node| (node.name, node.state)) {
-            Some((name, NodeState::Member { cluster_id, .. })) if is_other(cluster_id) => {
-                Some((name, cluster_id))
-            }
-            Some(_) => return None,
-            None => None,
-        };
-        let address = address.to_owned();
-        Some(Stranger { address, known })
+    /// Returns whether its cluster is a later recovery or restore of the same data as `cluster`.
+    pub(crate) fn supersedes(&self, cluster: u128) -> bool {
+        let own = self.cluster.map(Descent::from);
+        own.is_some_and(|own| own.succeeds(Descent::from(cluster)))
     }
+}
+
+impl fmt::Display for Neighbour {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} at {} belongs to ", self.name, self.address)?;
+        match self.cluster {
+            Some(cluster) => write!(f, "cluster {cluster:032x}"),
+            None => write!(f, "another cluster"),
+        }
+    }
+}
+
+/// The running members of an old cluster and of its descendants. In a closed cluster, they have certificates of its CA.
+#[derive(Clone, Debug, Default)]
+pub struct Family {
+    /// The members of the old cluster.
+    pub survivors: Vec<Neighbour>,
+    /// Their names, if they are a majority of it.
+    pub majority: Option<String>,
+    /// The members of the clusters that were recovered or restored from it.
+    pub descendants: Vec<Neighbour>,
+}
+
+/// Looks for the family of the cluster `old` at some addresses, and at those that its members name.
+pub async fn find_family(
+    keys: Option<&Keys>,
+    old: u128,
+    addresses: Vec<String>,
+    timeout: Duration,
+) -> Family {
+    // A valid certificate is enough, because the old cluster may have members that the asker never knew.
+    let nodes = survey(keys, |_| true, old, addresses, timeout).await;
+
+    // The id of a cluster shows its descent, unless an early release has created it.
+    let members = nodes.iter().filter_map(|(address, node)| {
+        let member = Neighbour::new(address, node)?;
+        let is_descendant = member.supersedes(old) || node.replaces == Some(old);
+        (member.cluster == Some(old) || is_descendant).then_some(member)
+    });
+    let asking = Vec::from_iter(members.map(|member| async move {
+        let standing = protocol::describe(keys, &member.address, Expected::Certified, timeout);
+        let standing = standing.await;
+        Neighbour { standing, ..member }
+    }));
+
+    let members = join_all(asking).await.into_iter();
+    let (survivors, descendants) = members.partition(|member| member.cluster == Some(old));
+    Family {
+        survivors,
+        majority: running_majority(old, None, &nodes),
+        descendants,
+    }
+}
+
+/// Returns the nodes at some addresses that belong to none of the `known` clusters. Their replies are not
+/// authenticated, so they must not stop a cluster that runs.
+pub async fn find_foreign(
+    keys: Option<&Keys>,
+    known: &[u128],
+    addresses: &[String],
+    timeout: Duration,
+) -> Vec<Neighbour> {
+    let ask = |address| identify_anyone(keys, address, timeout);
+    let asking = Vec::from_iter(addresses.iter().map(String::as_str).map(ask));
+    let nodes = join_all(asking).await.into_iter().flatten();
+    Vec::from_iter(nodes.filter(|node| node.cluster.is_none_or(|id| !known.contains(&id))))
+}
+
+/// Returns the member of any cluster at an address, whatever its key is.
+async fn identify_anyone(
+    keys: Option<&Keys>,
+    address: &str,
+    timeout: Duration,
+) -> Option<Neighbour> {
+    let expected = Expected::Anyone;
+    let node = match protocol::ask(keys, address, expected, Request::Identify, timeout).await {
+        Ok(Reply::Node(node)) => *node,
+
+        // A closed cluster with another CA does not tell who it is.
+        Ok(Reply::Refused { .. }) => {
+            return Some(Neighbour {
+                name: "the node".to_owned(),
+                address: address.to_owned(),
+                ..Neighbour::default()
+            });
+        }
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => return None,
+
+        // It may be a client port, or a node without TLS.
+        _ => match identify(None, address, expected, timeout).await {
+            Found::ClientPort { peer_address, .. } => {
+                let found = identify(None, &peer_address, expected, timeout).await;
+                found.node().ok()?
+            }
+            found => found.node().ok()?,
+        },
+    };
+    Neighbour::new(address, &node)
 }

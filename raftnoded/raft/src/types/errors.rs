@@ -57,16 +57,13 @@ pub enum StopReason {
         client_address: String,
         peer_address: String,
     },
-    /// `raftnoded recover` replaced its cluster by that of the member `name`.
+    /// The members `by` run another cluster that continues its data. That is a recovery of this cluster. For a recovery
+    /// without writes, it may also be the old majority, or a better recovery. `address` is that of one of them.
     Replaced {
-        name: String,
+        by: String,
         address: String,
         cluster_id: u128,
     },
-    /// `raftnoded recover` created its cluster, but these members of the old one are a majority.
-    NeedlessRecovery { majority: String },
-    /// `raftnoded recover` created its cluster, but the member `name` runs another recovery that has no less data.
-    SecondRecovery { name: String, address: String },
 }
 
 pub(crate) type StopSender = watch::Sender<Option<StopReason>>;

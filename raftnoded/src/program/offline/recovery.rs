@@ -1,6 +1,7 @@
 //! A new cluster from the only survivor of an old one.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
@@ -15,7 +16,7 @@ use raftnoded_base::{
 use raftnoded_raft::{
     Timeouts,
     log::LogStore,
-    peer::neighbourhood::{Neighbourhood, Viewpoint},
+    peer::neighbourhood::{Family, Neighbour, find_family, find_foreign},
     remember_predecessor,
     salvage::{Salvaged, salvage},
 };
@@ -146,24 +147,41 @@ impl Recovery {
         })
     }
 
-    fn other_addresses(&self) -> Vec<String> {
-        let others = self
-            .salvaged
-            .members
-            .iter()
-            .filter(|it| it.id != self.membership.node_id);
-        others.map(|it| it.peer_address.clone()).collect()
+    /// Returns whether the survivor has received all that its cluster had when it joined. A newcomer gets the entry that
+    /// has added it only after that. A founder writes the first entry itself, so it needs a second one.
+    pub(crate) fn has_data(&self) -> bool {
+        let knows_itself = self.salvaged.highest_id >= self.membership.node_id;
+        let has_received = self.salvaged.last.is_some_and(|last| last.index > 0);
+        self.membership.alone || (knows_itself && has_received)
     }
 
-    /// Returns the last entry that the log had, if damage has taken its end.
+    /// Returns the addresses of the other members. The identity may know some that the log does not.
+    fn other_addresses(&self) -> Vec<String> {
+        let mut addresses = BTreeSet::from_iter(self.membership.peers.iter().cloned());
+        for member in &self.salvaged.members {
+            match member.id == self.membership.node_id {
+                true => addresses.remove(&member.peer_address),
+                false => addresses.insert(member.peer_address.clone()),
+            };
+        }
+        Vec::from_iter(addresses)
+    }
+
+    /// Returns the last entry that the log had, if it has lost its end.
     pub(crate) fn lost_end(&self) -> Option<Position> {
         let owner = self.membership.member_id(self.identity.incarnation);
-        let seal = DamageFiles(self.original.clone()).seal(owner).read()?;
-        seal.last.filter(|last| Some(*last) > self.salvaged.last)
+        let seal = DamageFiles(self.original.clone()).seal(owner).read();
+        let end = seal
+            .and_then(|seal| seal.last)
+            .max(self.membership.must_hold);
+        end.filter(|end| Some(*end) > self.salvaged.last)
     }
 
-    /// Finds out who runs at the addresses of the other members.
-    pub(crate) async fn look_around(&self) -> Result<Neighbourhood, Failure> {
+    /// Returns the family of the cluster, and the foreign nodes, at the addresses of the other members and at `hints`.
+    pub(crate) async fn look_around(
+        &self,
+        hints: Vec<String>,
+    ) -> Result<(Family, Vec<Neighbour>), Failure> {
         let mut keys = None;
         if self.membership.closed && Keys::has_authority(&self.original) {
             // Opening the keys changes their directory.
@@ -179,14 +197,21 @@ impl Recovery {
             )?);
         }
 
-        let viewpoint = Viewpoint {
-            keys: keys.as_ref(),
-            own: None,
-            old: Some(self.membership.cluster_id),
-        };
-        Ok(viewpoint
-            .look(&self.other_addresses(), Timeouts::CALL)
-            .await)
+        let addresses = BTreeSet::from_iter(self.other_addresses().into_iter().chain(hints));
+        let addresses = Vec::from_iter(addresses);
+        let cluster = self.membership.cluster_id;
+        let known = [cluster];
+        let (mut family, mut foreign) = tokio::join!(
+            find_family(keys.as_ref(), cluster, addresses.clone(), Timeouts::CALL),
+            find_foreign(keys.as_ref(), &known, &addresses, Timeouts::CALL)
+        );
+
+        // Without the CA, even the members of this cluster refuse to answer. So a node that refuses may be a survivor.
+        if self.membership.closed && keys.is_none() {
+            let refusing = foreign.extract_if(.., |node| node.cluster.is_none());
+            family.survivors.extend(refusing);
+        }
+        Ok((family, foreign))
     }
 
     /// Puts a new cluster in the place of the old one. Returns its id, the highest revision
