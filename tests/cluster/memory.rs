@@ -1,7 +1,11 @@
 //! Full memory. A member rejects writes that add data, and stays alive within its limit.
 
-use common::{Client, Error, types::Consistency};
+use common::{
+    Client, Error,
+    types::{AddMemberRequest, Consistency},
+};
 
+use super::membership::{add, wait_for_members};
 use crate::harness::{
     cluster::{Cluster, DEFAULT_TIMEOUT, wait_for},
     resp as redis,
@@ -173,6 +177,42 @@ async fn a_follower_with_less_memory_lags_until_the_data_fits() {
 }
 
 simulated!(a_follower_with_less_memory_lags_until_the_data_fits);
+
+async fn a_newcomer_replaces_a_voter_only_when_the_data_fits() {
+    let mut cluster = Cluster::start(&[]).await;
+    let client = cluster.client().await;
+    // That fills the newcomer, but it still stores the whole log.
+    for number in 0..17 {
+        put(&client, number).await.expect("put");
+    }
+    let new = cluster.add(&["--wait", "--max-memory", "16MiB"]);
+    cluster.member(new).start();
+    let request = AddMemberRequest {
+        replaces: Some(3),
+        ..add(cluster.members()[new].peer())
+    };
+    wait_for("the node is added", async || {
+        client.add_member(request.clone()).await.ok()
+    })
+    .await;
+
+    alarm(&cluster, new, "memory is full").await;
+    wait_for(
+        "the newcomer has been full for many steps of the leader",
+        async || (cluster.status(new).await?.uptime.as_secs() >= 3).then_some(()),
+    )
+    .await;
+    cluster.synced(new).await;
+    wait_for_members(&cluster, &["n1", "n2", "n3"], &["n4"]).await;
+
+    let member = cluster.member(new);
+    member.kill();
+    member.unset("--max-memory");
+    member.start();
+    wait_for_members(&cluster, &["n1", "n2", "n4"], &[]).await;
+}
+
+simulated!(a_newcomer_replaces_a_voter_only_when_the_data_fits);
 
 /// The steps of docs/reference/operations.md.
 #[tokio::test]

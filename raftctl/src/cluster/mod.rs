@@ -243,11 +243,14 @@ impl MemberReport {
         )
     }
 
-    /// Whether the member can acknowledge a write: it is up, keeps up with the leader, and has room.
+    /// Whether the member can be relied on to acknowledge a write: it is up, keeps up with the leader, has room, and
+    /// could restart.
     /// Only such voters count for the failures that the cluster tolerates.
     pub(crate) fn can_acknowledge(&self) -> bool {
         let has_room = self.status().is_some_and(|it| it.read_only.is_none());
-        self.is_up() && self.keeps_up && has_room
+        let mut problems = self.details.iter().flat_map(|details| &details.problems);
+        let can_restart = !problems.any(|problem| problem.code.prevents_restart());
+        self.is_up() && self.keeps_up && has_room && can_restart
     }
 
     /// Returns the memory that the member uses and its limit, as far as they are known.

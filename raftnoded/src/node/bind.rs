@@ -23,7 +23,7 @@ use super::{
     collision::{Wait, Wanted},
     ignored::ignored_settings,
     ports::Ports,
-    systemd,
+    systemd, vital,
 };
 use crate::{
     config::{self, Config, Fsync},
@@ -60,6 +60,7 @@ impl Node {
         let certificate = certificate.transpose()?.map(Arc::new);
         let is_ca_given = config.ca.is_some() || Keys::has_authority(directory.path());
         let keys = open_keys(&config, &mut identity, &directory, &ports)?;
+        vital::remember(&directory);
 
         if config.fsync == Fsync::Never {
             tracing::warn!("--fsync never: a power cut can lose acknowledged writes");
@@ -208,11 +209,18 @@ fn open_keys(
     if !config.closed {
         return Ok(None);
     }
-    let is_stored = identity.membership.as_ref().is_some_and(|membership| {
-        // A restored cluster has no CA yet.
-        let is_new = membership.alone && !membership.log_begun;
-        membership.closed && (!is_new || Keys::has_authority(directory.path()))
-    });
+
+    // A cluster that was just restored or recovered may still create its keys. Any other one knows this member by its key.
+    let closed = identity.membership.as_ref().filter(|known| known.closed);
+    let established = closed.filter(|known| !known.alone || known.log_begun);
+    if let Some(known) = established {
+        let own = known.keys.iter().find(|(id, _)| *id == known.node_id);
+        let expected = own.filter(|_| !known.is_solitary()).map(|(_, key)| *key);
+        Keys::require_member_key(directory.path(), expected)?;
+    }
+
+    let is_stored =
+        established.is_some() || (closed.is_some() && Keys::has_authority(directory.path()));
     let origin = match (&config.join_token, &config.ca) {
         _ if is_stored => Origin::Stored,
         (Some(token), _) if config.peers.is_none() || config.ca.is_none() => {

@@ -18,6 +18,7 @@ mod start;
 mod systemd;
 mod tokens;
 mod upkeep;
+mod vital;
 
 use std::{sync::Arc, time::Duration};
 

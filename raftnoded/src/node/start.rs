@@ -22,7 +22,7 @@ use raftnoded_raft::{
 use raftnoded_state::{hub::Hub, state_machine};
 use tokio::sync::watch;
 
-use super::{Node, repair, systemd, tokens, upkeep};
+use super::{Node, repair, systemd, tokens, upkeep, vital};
 use crate::{
     config::{Fsync, Store},
     data_dir::{compat, identity::Membership, open},
@@ -136,10 +136,17 @@ impl Node {
 
         let damaged = self.damage_files();
         self.tasks.extend(upkeep::start(raft, engine));
-        self.tasks.extend(raft.spawn_background_tasks(SetAside {
+        let set_aside = SetAside {
             by_repair: damaged.aside(),
             by_recoveries: self.directory.kept_by_recoveries(),
-        }));
+        };
+        let (directory, certificate) = (
+            Arc::clone(&self.directory),
+            self.service.certificate().cloned(),
+        );
+        let mend = Arc::new(move || vital::mend(&directory, certificate.as_deref()));
+        self.tasks
+            .extend(raft.spawn_background_tasks(set_aside, mend));
 
         let free_space = raft.consensus().free_space();
         let discard = move |space| repair::discard_later(damaged.clone(), space);

@@ -4,6 +4,7 @@ mod audit;
 mod authority;
 mod certificates;
 mod expiry;
+mod files;
 mod members;
 mod secrets;
 mod strangers;

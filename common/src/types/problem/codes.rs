@@ -101,9 +101,9 @@ codes! {
         /// A power cut can lose acknowledged writes.
         FsyncOff = "fsync_off", Problem,
             "restart it without --fsync never";
-        /// A damaged file could not be replaced.
+        /// A file that a restart needs is missing or damaged, and the member cannot write it again.
         FileDamaged = "file_damaged", Problem,
-            "check its disk and the free space";
+            "check the file, its disk and the free space before a restart";
         /// The member repairs its damaged state or log.
         Repairing = "repairing", Problem,
             "keep the other members running";
@@ -324,6 +324,12 @@ impl ProblemCode {
     /// Returns whether a member with this problem rejects writes that add data.
     pub fn rejects_writes(self) -> bool {
         matches!(self, Self::DiskFull | Self::MemoryFull | Self::VotersFull)
+    }
+
+    /// Returns whether a member with this problem may be unable to start again. Like one that
+    /// [rejects writes](Self::rejects_writes), it gets no vote, and does not count for the failures that a cluster tolerates.
+    pub fn prevents_restart(self) -> bool {
+        self == Self::FileDamaged
     }
 }
 

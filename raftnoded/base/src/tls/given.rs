@@ -72,6 +72,11 @@ impl GivenCertificate {
         expiry.into_iter().chain(fault).collect()
     }
 
+    /// Returns whether a start would accept the files, as they were last read.
+    pub fn is_usable(&self) -> bool {
+        self.fault.read().is_none()
+    }
+
     /// Returns the earliest expiry in the chain, in seconds since 1970.
     pub fn expiry(&self) -> Option<i64> {
         self.validity()?.expiry()

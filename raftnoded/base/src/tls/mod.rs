@@ -165,6 +165,29 @@ impl Keys {
         Ok(keys)
     }
 
+    /// Fails unless a data directory has the key of its member. `expected` is the key that other members know.
+    pub fn require_member_key(data_dir: &Path, expected: Option<KeyHash>) -> Result<(), Failure> {
+        let path = data_dir.join("tls/member.key");
+        let fault = match read(&path)?.map(|pem| ca::read_key(&pem)) {
+            None => "is missing".to_owned(),
+            Some(Err(error)) => format!("is damaged: {error}"),
+            Some(Ok(key)) if expected.is_some_and(|known| known != ca::hash_of(&key)) => {
+                "is not the key of this member".to_owned()
+            }
+            Some(Ok(_)) => return Ok(()),
+        };
+
+        let message = format!(
+            "{} {fault}. The cluster knows a member only by its key, so it would refuse a new one: put a copy of the \
+             file back, or",
+            path.display()
+        );
+        Err(Failure::replace_member(message).followed_by(
+            "If no other members can elect a leader, remove what is left of the file, and run `raftnoded recover` \
+             here. That keeps the data, and makes a new key",
+        ))
+    }
+
     /// Returns whether a data directory has a CA.
     pub fn has_authority(data_dir: &Path) -> bool {
         data_dir.join("tls/ca.key").exists()

@@ -22,7 +22,7 @@ use std::{
     ops::RangeInclusive,
     sync::{
         Arc,
-        atomic::{AtomicU8, Ordering},
+        atomic::{AtomicBool, AtomicU8, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -117,6 +117,7 @@ pub struct Consensus {
     leadership: Arc<Leadership>,
     /// The feature level of the state when it was last read. It never falls.
     known_level: AtomicU8,
+    can_restart: AtomicBool,
     /// The reason for [`Self::must_stop`], once there is one.
     stop: StopSender,
 }
@@ -218,6 +219,7 @@ impl Consensus {
             leadership,
             hub,
             known_level: AtomicU8::new(0),
+            can_restart: AtomicBool::new(true),
             stop,
         }))
     }
@@ -527,6 +529,15 @@ impl Consensus {
     /// Returns whether consensus runs and has not stopped because of a fault.
     pub(crate) fn is_running(&self) -> bool {
         self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+
+    /// Returns whether a start would accept the files of this member, as they were last checked.
+    pub(crate) fn can_restart(&self) -> bool {
+        self.can_restart.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_can_restart(&self, can_restart: bool) {
+        self.can_restart.store(can_restart, Ordering::Relaxed);
     }
 
     /// Returns the keys of this member, if the cluster is secured.

@@ -188,13 +188,23 @@ impl Links {
         }
     }
 
-    /// Answers the check of another member.
+    /// Answers the check of another member. If this one could not restart, it names itself among the unreachable
+    /// voters, so that no release counts on it.
     pub(crate) fn answer_check(&self, capacity: Capacity) -> Reply {
         let unreachable = self.unreachable_voters().into_iter().map(|(id, _)| id);
+        let own = (!self.consensus.can_restart()).then_some(self.consensus.node_id());
         Reply::Measured {
             date: wall_clock(),
-            unreachable: unreachable.collect(),
+            unreachable: unreachable.chain(own).collect(),
             capacity,
+        }
+    }
+
+    /// Returns whether a voter could restart, as it has last reported.
+    pub(super) fn can_restart(&self, id: u64) -> bool {
+        match id == self.consensus.node_id() {
+            true => self.consensus.can_restart(),
+            false => !self.consensus.peers().checks(id).reported.contains(&id),
         }
     }
 

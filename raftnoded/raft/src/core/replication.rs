@@ -10,6 +10,7 @@ use std::{
 };
 
 use common::types::{Lag, Problem, ProblemCode};
+use openraft::async_runtime::WatchReceiver;
 use raftnoded_base::process::disk::Level;
 
 use super::{consensus::Consensus, links::Links};
@@ -83,6 +84,13 @@ impl Replication {
         all.map(|(id, _)| id).collect()
     }
 
+    /// Returns the members that count for the tolerance: they store entries in time, have room, and could restart.
+    pub(crate) fn sound(&self) -> BTreeSet<u64> {
+        let mut sound = self.acknowledging(Level::Low);
+        sound.retain(|id| self.links.can_restart(*id));
+        sound
+    }
+
     /// Reports the followers that no longer have entries which they have acknowledged.
     pub(crate) fn lost_logs(&self) -> impl Iterator<Item = Problem> {
         let term = self.consensus.view().term;
@@ -154,15 +162,41 @@ impl Replication {
 
     /// Returns how many more voters can fail before this leader accepts no writes.
     pub fn failures_tolerated(&self) -> usize {
-        let able = self.acknowledging(Level::Low);
         let mut voters = self.consensus.members();
         voters.retain(|member| member.voter);
-        let able = &able & &voters.iter().map(|it| it.id).collect();
+        let able = &self.sound() & &voters.iter().map(|it| it.id).collect();
         // The members that remain may be unable to elect a leader.
         if self.links.has_broken_link(&able) {
             0
         } else {
             able.len().saturating_sub(quorum(voters.len()))
         }
+    }
+}
+
+/// Returns the level that this member reports to its leader.
+///
+/// A learner offers no room while it must not get a vote: while it could not restart, and until it has applied the log
+/// up to its membership. Before that, it cannot know whether the data fits.
+pub(crate) fn offered_level(consensus: &Consensus) -> Level {
+    let (id, applied) = (consensus.node_id(), consensus.applied());
+    let level = consensus.free_space().level();
+
+    let metrics = consensus.server_metrics().borrow_watched();
+    let membership = &metrics.membership_config;
+    let has_applied = membership
+        .log_id()
+        .is_none_or(|entry| entry.index() <= applied);
+    let is_learner = || {
+        membership
+            .membership()
+            .learner_ids()
+            .any(|learner| learner == id)
+    };
+
+    if (has_applied && consensus.can_restart()) || !is_learner() {
+        level
+    } else {
+        level.max(Level::Full)
     }
 }

@@ -24,7 +24,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use raftnoded_state::state_machine::Position;
 
 use crate::{
-    core::{consensus::Consensus, contact::Contact, failover::Failover},
+    core::{consensus::Consensus, contact::Contact, failover::Failover, replication},
     peer::{
         leadership::LeaderTerm,
         protocol::{ControlReply, ControlRequest},
@@ -86,7 +86,7 @@ impl Channels {
 
     /// Returns the reply for a result. If clients wait for changes, it asks the leader to send each commit at once.
     fn append_reply(&self, result: AppendResult) -> AppendReply {
-        let disk = self.consensus.free_space().level();
+        let disk = replication::offered_level(&self.consensus);
         let result = match result {
             AppendResult::Matching(last) if self.consensus.hub().is_awaited() => {
                 AppendResult::Awaited(last)

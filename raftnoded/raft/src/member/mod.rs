@@ -30,7 +30,10 @@ use super::{
         comparison::{forks, scan::Scanner, verdicts::Verdicts},
         erase::{Eraser, SetAside},
         receive::SnapshotReceiver,
-        repair::{donor::Donor, files::FileCheck},
+        repair::{
+            donor::Donor,
+            files::{FileCheck, Mend},
+        },
     },
     membership::{
         changes::Changes, handover::Handover, introductions::Introductions, lookout::Lookout,
@@ -194,19 +197,20 @@ impl RaftMember {
     }
 
     /// Spawns the tasks that restart after a panic, and end with their handles.
-    pub fn spawn_background_tasks(&self, set_aside: SetAside) -> Vec<AbortOnDropHandle<()>> {
+    pub fn spawn_background_tasks(
+        &self,
+        set_aside: SetAside,
+        mend: Mend,
+    ) -> Vec<AbortOnDropHandle<()>> {
         let erase = move |eraser: Arc<Eraser>| eraser.erase_regularly(set_aside.clone());
+        let check = move |files: Arc<FileCheck>| files.check_files_regularly(Arc::clone(&mend));
         let consensus = Arc::clone(&self.consensus);
         let settle = move |verdicts| forks::settle_forks(Arc::clone(&consensus), verdicts);
         vec![
             restarting("settling forks", &self.verdicts, settle),
             restarting("sweeping replies", &self.eraser, Eraser::sweep_regularly),
             restarting("erasing values", &self.eraser, erase),
-            restarting(
-                "checking files",
-                &self.file_check,
-                FileCheck::check_files_regularly,
-            ),
+            restarting("checking files", &self.file_check, check),
             restarting(
                 "measuring the store",
                 &self.reclaimer,

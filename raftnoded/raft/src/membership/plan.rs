@@ -34,7 +34,7 @@ pub(super) struct ClusterView {
     pub(super) members: BTreeMap<u64, MemberInfo>,
     /// The members that have replied lately and have not lost their logs, and the leader.
     pub(super) alive: BTreeSet<u64>,
-    /// The other members whose logs are nearly as long as the leader's. A learner needs this to get a vote.
+    /// The other members that are fit to vote, and whose logs are nearly as long as the leader's. A learner needs this to get a vote.
     pub(super) caught_up: BTreeSet<u64>,
     /// The members that count for a quorum: they store entries in time, and their disks have room. This may include the
     /// leader.

@@ -27,7 +27,8 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
     };
     let has_caught_up = |id: &u64| {
         let matched = consensus.peers().matched(*id, term);
-        matched.is_some_and(|last| replication.has_caught_up(last.index()))
+        matched >= *membership.log_id()
+            && matched.is_some_and(|last| replication.has_caught_up(last.index()))
     };
 
     let mut situation = ClusterView {
@@ -43,8 +44,25 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
 
     // A member with a full disk does not count, unless the voters lack a majority without such members. Then writes have
     // stopped already, and new members are the way out. Full disks still store the changes that add them.
-    if !situation.majority_acknowledges(&situation.voters()) {
+    let has_stopped = !situation.majority_acknowledges(&situation.voters());
+    if has_stopped {
         situation.acknowledging = replication.acknowledging(Level::Exhausted);
     }
+
+    // Only a sound learner gets a vote, so that a change ends with the tolerance that it has announced. While writes
+    // have stopped, any learner may, but never in the place of a sound voter.
+    let sound = replication.sound();
+    let replaces_sound = |id| {
+        situation
+            .replaced_by(id)
+            .is_some_and(|old| sound.contains(&old))
+    };
+    let may_vote = |id: &u64| sound.contains(id) || (has_stopped && !replaces_sound(*id));
+    situation.caught_up = situation
+        .caught_up
+        .iter()
+        .copied()
+        .filter(may_vote)
+        .collect();
     situation
 }

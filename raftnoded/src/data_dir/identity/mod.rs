@@ -17,10 +17,11 @@
 //! the directory; see [`RequiredLevel`].
 
 use std::{
+    collections::BTreeMap,
     ffi::OsStr,
     fs::{self, DirBuilder, File, OpenOptions},
     io,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::atomic::{AtomicU8, Ordering},
     thread,
@@ -29,7 +30,7 @@ use std::{
 
 use clap::ValueEnum;
 use common::{token::KeyHash, types::FeatureLevel};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use raftnoded_base::process::{
     failure::{DATA, Failure},
     private_file,
@@ -41,6 +42,9 @@ use raftnoded_raft::{
 use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+
+/// The name of the file with the identity.
+pub(crate) const FILE: &str = "identity.toml";
 
 /// The highest version of a directory. It is checked before anything else is opened.
 pub(crate) const FORMAT: u32 = format_of(SUPPORTED_LEVEL);
@@ -209,7 +213,7 @@ impl Identity {
     /// Reads the identity in a data directory, which need not be locked. Returns `None` if it has
     /// none.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, Failure> {
-        let path = directory.join("identity.toml");
+        let path = directory.join(FILE);
         let bytes = match fs::read(&path) {
             // The log is created after the identity.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -272,14 +276,19 @@ pub(crate) fn checksum(body: &str) -> String {
     format!("# checksum {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 
+/// The contents of small files, by their paths in the data directory.
+pub(crate) type Copies = BTreeMap<&'static str, Vec<u8>>;
+
 /// A data directory. It is locked until this is dropped.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
     path: PathBuf,
     required: AtomicU8,
-    /// Held while the identity file is replaced.
-    writing: Mutex<()>,
-    _lock: File,
+    /// The directory that had the path when it was locked.
+    inode: Inode,
+    /// Held while one of these files is replaced.
+    copies: Mutex<Copies>,
+    lock: Mutex<File>,
 }
 
 impl DataDirectory {
@@ -311,7 +320,7 @@ impl DataDirectory {
         let create = DirBuilder::new().recursive(true).mode(0o700).create(path);
         create.map_err(Failure::io("create", path))?;
         let lock_path = path.join("LOCK");
-        let is_known = lock_path.exists() || path.join("identity.toml").exists();
+        let is_known = lock_path.exists() || path.join(FILE).exists();
         if !is_known && !is_vacant(path, |_| false).map_err(Failure::io("read", path))? {
             let message = format!(
                 "{} is not empty and holds no identity.toml, so it is not a data directory of \
@@ -320,23 +329,43 @@ impl DataDirectory {
             );
             return Err(Failure::new(DATA, message));
         }
-        let lock = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .mode(0o600)
-            .open(&lock_path)
-            .map_err(Failure::io("open", &lock_path))?;
-        match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(Some(Self {
-                path: path.to_owned(),
-                required: AtomicU8::new(0),
-                writing: Mutex::new(()),
-                _lock: lock,
-            })),
-            Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
-            Err(error) => Err(Failure::io("lock", &lock_path)(error.into())),
+
+        let inode = inode_of(&fs::metadata(path).map_err(Failure::io("read", path))?);
+        Ok(try_lock(&lock_path)?.map(|lock| Self {
+            path: path.to_owned(),
+            required: AtomicU8::new(0),
+            inode,
+            copies: Mutex::default(),
+            lock: Mutex::new(lock),
+        }))
+    }
+
+    /// Locks the directory again if its lock file was deleted or replaced. Returns whether it was. Fails if the path
+    /// no longer leads to the directory of this process.
+    pub(crate) fn renew_lock(&self) -> Result<bool, Failure> {
+        let inode_at = |path: &Path| fs::metadata(path).map(|found| inode_of(&found)).ok();
+        if inode_at(&self.path) != Some(self.inode) {
+            let path = self.path.display();
+            let message = format!(
+                "the data directory {path} was moved or deleted; put it back, or replace the member"
+            );
+            return Err(Failure::new(DATA, message));
         }
+
+        let (path, mut lock) = (self.path.join("LOCK"), self.lock.lock());
+        let held = lock.metadata().map_err(Failure::io("read", &path))?;
+        if inode_at(&path) == Some(inode_of(&held)) {
+            return Ok(false);
+        }
+
+        *lock = try_lock(&path)?.ok_or_else(|| Failure::new(DATA, in_use(&self.path)))?;
+        tracing::warn!(file = %path.display(), "a missing lock was taken again");
+        Ok(true)
+    }
+
+    /// Returns what the small files should contain. The identity does not change while the result lives.
+    pub(crate) fn copies(&self) -> MutexGuard<'_, Copies> {
+        self.copies.lock()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -347,7 +376,7 @@ impl DataDirectory {
     /// no erasure would reach.
     pub(crate) fn discard_draft(&self) {
         let draft = self.path.join(DRAFT);
-        if self.path.join("identity.toml").exists()
+        if self.path.join(FILE).exists()
             && draft.exists()
             && let Err(error) = fs::remove_dir_all(&draft)
         {
@@ -438,16 +467,24 @@ impl DataDirectory {
 
     /// Replaces the identity file. After an error, the old one is unchanged.
     pub(crate) fn write(&self, identity: &Identity) -> Result<(), Failure> {
-        let _writing = self.writing.lock();
-        self.replace(identity.clone(), self.get())
+        let mut copies = self.copies();
+        self.replace(&mut copies, identity.clone(), self.get())
     }
 
     /// Writes an identity that requires at least `level`.
-    fn replace(&self, mut identity: Identity, level: FeatureLevel) -> Result<(), Failure> {
+    fn replace(
+        &self,
+        copies: &mut Copies,
+        mut identity: Identity,
+        level: FeatureLevel,
+    ) -> Result<(), Failure> {
         identity.format = identity.format.max(format_of(level));
-        let path = self.path.join("identity.toml");
         let body = toml::to_string(&identity).map_err(|error| Failure::new(1, error))?;
-        private_file::replace(&path, &format!("{}\n{body}", checksum(&body)))
+        let text = format!("{}\n{body}", checksum(&body));
+
+        private_file::replace(&self.path.join(FILE), &text)?;
+        copies.insert(FILE, text.into_bytes());
+        Ok(())
     }
 }
 
@@ -457,14 +494,38 @@ impl RequiredLevel for DataDirectory {
     }
 
     fn raise(&self, level: FeatureLevel) -> Result<(), Failure> {
-        let _writing = self.writing.lock();
+        let mut copies = self.copies();
         if level > self.get() {
             if let Some(identity) = self.existing()? {
-                self.replace(identity, level)?;
+                self.replace(&mut copies, identity, level)?;
             }
             self.required.store(level, Ordering::Release);
         }
         Ok(())
+    }
+}
+
+/// A device, and the number of a file on it.
+type Inode = (u64, u64);
+
+fn inode_of(file: &fs::Metadata) -> Inode {
+    (file.dev(), file.ino())
+}
+
+/// Locks a file, and creates it if it is missing. Returns `None` if another process holds the lock.
+fn try_lock(path: &Path) -> Result<Option<File>, Failure> {
+    let lock = OpenOptions::new()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .mode(0o600)
+        .open(path)
+        .map_err(Failure::io("open", path))?;
+
+    match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(Some(lock)),
+        Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
+        Err(error) => Err(Failure::io("lock", path)(error.into())),
     }
 }
 
@@ -506,7 +567,7 @@ mod tests {
         data.write(&identity).unwrap();
         assert_eq!(data.identity(None, "other", None).unwrap(), identity);
 
-        let file = path.join("identity.toml");
+        let file = path.join(FILE);
         let good = fs::read(&file).unwrap();
         for i in 0..good.len() {
             let mut bad = good.clone();
@@ -543,6 +604,25 @@ mod tests {
         fs::write(directory.path().join("precious"), "data").unwrap();
         assert!(DataDirectory::open(directory.path()).is_err());
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_lost_lock_is_renewed_only_in_a_directory_of_this_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("n1");
+        let data = opened(&path);
+        assert!(!data.renew_lock().unwrap());
+
+        fs::remove_file(path.join("LOCK")).unwrap();
+        let other = opened(&path);
+        assert!(data.renew_lock().is_err());
+        drop(other);
+        assert!(data.renew_lock().unwrap());
+        assert!(DataDirectory::try_open(&path).unwrap().is_none());
+
+        fs::rename(&path, directory.path().join("old")).unwrap();
+        fs::create_dir(&path).unwrap();
+        assert!(data.renew_lock().is_err());
     }
 
     #[test]

@@ -13,7 +13,12 @@ const MAX_BYTES: u64 = 1 << 20;
 
 /// Reads a file. Its comments may have any encoding, because tools copy names into them.
 pub fn read_file(path: &Path) -> io::Result<String> {
-    let decoder = common::text::decode(File::open(path)?);
+    read(File::open(path)?)
+}
+
+/// Like [`read_file`], for the content of a file.
+pub fn read(content: impl Read) -> io::Result<String> {
+    let decoder = common::text::decode(content);
     let mut bytes = Vec::new();
     if decoder.take(MAX_BYTES + 1).read_to_end(&mut bytes)? as u64 > MAX_BYTES {
         return Err(io::Error::other("it is larger than 1 MiB"));

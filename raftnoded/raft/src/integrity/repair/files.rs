@@ -13,7 +13,7 @@ use common::{
 use parking_lot::Mutex;
 use raftnoded_base::{
     engine::EngineError,
-    process::{page_cache::Uncached, thresholds::snapshot},
+    process::{failure::Failure, page_cache::Uncached, thresholds::snapshot},
 };
 use raftnoded_state::state_machine;
 use tokio::{
@@ -37,6 +37,13 @@ const PAUSE: u32 = 50;
 /// failure.
 const INTERVAL: Duration = Duration::from_secs(900);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The pause between two checks of the small files, which take next to no time.
+const SMALL_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Writes the small files again that a start needs, such as the identity and the keys, if they are missing or damaged.
+/// Returns whether there was one, or why a start would fail. Blocks.
+pub type Mend = Arc<dyn Fn() -> Result<bool, Failure> + Send + Sync>;
 
 /// The state of a check that repeats.
 #[derive(Default)]
@@ -75,6 +82,8 @@ pub struct FileCheck {
     store: Routine,
     /// The snapshot of the memory store, and the log.
     rest: Routine,
+    /// The files of [`Mend`].
+    small: Routine,
     repairs: Mutex<Repairs>,
 }
 
@@ -90,6 +99,7 @@ impl FileCheck {
             handover: Arc::clone(handover),
             store: Routine::default(),
             rest: Routine::default(),
+            small: Routine::default(),
             repairs: Mutex::new(Repairs::read(consensus.files())),
         })
     }
@@ -98,11 +108,40 @@ impl FileCheck {
     pub(crate) fn check_soon(&self) {
         self.store.wanted.notify_one();
         self.rest.wanted.notify_one();
+        self.small.wanted.notify_one();
     }
 
     /// Checks the files regularly.
-    pub async fn check_files_regularly(self: Arc<Self>) {
-        tokio::join!(self.check_store_regularly(), self.check_rest_regularly());
+    pub async fn check_files_regularly(self: Arc<Self>, mend: Mend) {
+        tokio::join!(
+            self.check_store_regularly(),
+            self.check_rest_regularly(),
+            self.check_small_regularly(mend)
+        );
+    }
+
+    async fn check_small_regularly(&self, mend: Mend) {
+        loop {
+            self.small.finish(self.check_small(Arc::clone(&mend)).await);
+
+            // This check is the most frequent one, so it publishes the result of all.
+            let mut problems = self
+                .failure()
+                .into_iter()
+                .chain(self.consensus.log().problem());
+            self.consensus
+                .set_can_restart(!problems.any(|problem| problem.code.prevents_restart()));
+
+            let _ = timeout(SMALL_INTERVAL, self.small.wanted.notified()).await;
+        }
+    }
+
+    async fn check_small(&self, mend: Mend) -> io::Result<()> {
+        match run_blocking(move || mend()).await? {
+            Ok(true) => self.record_repair().await,
+            Ok(false) => Ok(()),
+            Err(failure) => Err(io::Error::other(format!("a restart would fail: {failure}"))),
+        }
     }
 
     async fn check_store_regularly(&self) {
@@ -131,11 +170,24 @@ impl FileCheck {
 
     /// Reports the latest repairs, and a damaged file that could not be replaced.
     pub(crate) fn problems(&self, name: &str) -> impl Iterator<Item = Problem> {
-        let failure = [&self.store, &self.rest]
+        self.failure()
+            .into_iter()
+            .chain(self.repairs.lock().problem(name))
+    }
+
+    fn failure(&self) -> Option<Problem> {
+        let routines = [&self.small, &self.store, &self.rest];
+        let failure = routines
             .iter()
-            .find_map(|it| it.failure.lock().clone());
-        let failure = failure.map(|it| Problem::new(ProblemCode::FileDamaged, it));
-        failure.into_iter().chain(self.repairs.lock().problem(name))
+            .find_map(|routine| routine.failure.lock().clone())?;
+        Some(Problem::new(ProblemCode::FileDamaged, failure))
+    }
+
+    async fn record_repair(&self) -> io::Result<()> {
+        let files = self.consensus.files().clone();
+        run_blocking(move || Repairs::add(&files, Repaired::File)).await??;
+        self.read_repairs().await;
+        Ok(())
     }
 
     async fn read_repairs(&self) {
@@ -158,9 +210,7 @@ impl FileCheck {
                 "cannot replace a damaged file ({damage}): {error}; check the disk before a restart"
             ))
         })?;
-        let files = self.consensus.files().clone();
-        run_blocking(move || Repairs::add(&files, Repaired::File)).await??;
-        self.read_repairs().await;
+        self.record_repair().await?;
         tracing::warn!("damaged {part} replaced");
         Ok(())
     }
