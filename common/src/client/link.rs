@@ -43,6 +43,8 @@ const HEAD_START: Duration = Duration::from_millis(200);
 pub struct Route {
     address: String,
     relay: Option<(String, NodeId)>,
+    /// Whether the member's own address must not be tried, because another node may answer there.
+    is_relay_only: bool,
 }
 
 impl Route {
@@ -51,6 +53,15 @@ impl Route {
         Self {
             address: address.into(),
             relay: Some((relay.into(), id)),
+            is_relay_only: false,
+        }
+    }
+
+    /// Creates a route to a leader that only a follower can reach.
+    pub(super) fn through(follower: &str, leader: &Leader) -> Self {
+        Self {
+            is_relay_only: true,
+            ..Self::relayed(&leader.address, follower, leader.id)
         }
     }
 
@@ -73,6 +84,7 @@ impl<T: Into<String>> From<T> for Route {
         Self {
             address: address.into(),
             relay: None,
+            is_relay_only: false,
         }
     }
 }
@@ -376,12 +388,20 @@ pub(super) async fn control(
             .unwrap_or_else(|_| Err(no_reply(timeout)))
     };
 
-    // Try the member's own address first. If there is a relay, that address only gets a head start.
     let hello = Hello::new(Service::Control, true);
     let mut direct = Box::pin(open(&route.address, hello.clone(), timeout));
     let Some((relay, id)) = &route.relay else {
         return Ok(connected(direct.await?, false));
     };
+    let hello = Hello {
+        member: Some(*id),
+        ..hello
+    };
+    if route.is_relay_only {
+        return Ok(connected(open(relay, hello, timeout).await?, true));
+    }
+
+    // Give the member's own address a head start.
     let failure = match tokio::time::timeout(HEAD_START, &mut direct).await {
         Ok(Ok(opened)) => return Ok(connected(opened, false)),
         Ok(Err(error)) => Some(error),
@@ -389,10 +409,6 @@ pub(super) async fn control(
     };
 
     // Then try the relay. If that fails, too, the direct attempt decides.
-    let hello = Hello {
-        member: Some(*id),
-        ..hello
-    };
     let timeout = timeout.saturating_sub(HEAD_START);
     let needs_relay =
         credentials.is_some_and(|credentials| credentials.elsewhere(&route.address).is_some());

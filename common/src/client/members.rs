@@ -173,7 +173,7 @@ impl Client {
             let error = match self.router.link(false, &[]).await {
                 Ok(link) if link.leads() => return Ok(link.address().into()),
                 Ok(link) => match self.router.leader() {
-                    Some(leader) => return Ok(Route::from(link.address()).redirected_to(&leader)),
+                    Some(leader) => return Ok(Route::through(link.address(), &leader)),
                     None => Error::NoLeader {
                         reason: "no member knows a leader".to_owned(),
                     },

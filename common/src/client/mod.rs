@@ -10,6 +10,9 @@
 //! it once, however often the client sends it. Only if the time is up, or the session of the write
 //! has expired, a write without a reply ends in [`Error::OutcomeUnknown`].
 //!
+//! **Old and empty disks.** The client uses no leader whose history another endpoint contradicts. Before its first request,
+//! it waits for the endpoints that the leader does not list as voters.
+//!
 //! **Restores.** The client uses one cluster, and rejects others with [`Error::OtherCluster`]. If its cluster has lost
 //! the majority, it moves to one that was restored from it. Watches then get [`Error::Compacted`], and a write without a
 //! reply is not retried.
@@ -40,6 +43,7 @@ mod session;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod typed;
 mod undo;
 mod watch;
@@ -54,10 +58,10 @@ use crate::{
     error::{Error, format_duration},
     protocol::EmbeddedMember,
     token::TokenId,
-    transport::{Credentials, Endpoint},
+    transport::{Credentials, Endpoint, Welcome},
     types::{Member, MemberStatus, Tag},
 };
-use route::Router;
+use route::{OwnGreeting, Router};
 use session::Sessions;
 
 pub use backup::{Backup, BackupError};
@@ -177,7 +181,7 @@ impl Client {
 
     /// Creates a client that connects with its first request.
     pub fn new(config: ClientConfig) -> Self {
-        Self::build(config, None)
+        Self::build(config, None, None)
     }
 
     /// Creates a client of a member in the same process. It calls this member without a connection,
@@ -192,10 +196,15 @@ impl Client {
         let mut config = ClientConfig::new([member.address()]);
         config.timeout = timeout;
         config.credentials = credentials;
-        Self::build(config, Some(member))
+        let own = Arc::clone(&member);
+        Self::build(config, Some(member), Some(Box::new(move || own.welcome())))
     }
 
-    fn build(config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
+    fn build(
+        config: ClientConfig,
+        local: Option<Arc<dyn EmbeddedMember>>,
+        own: Option<OwnGreeting>,
+    ) -> Self {
         Self {
             timeout: config.timeout,
             writes: if config.exactly_once && !config.relay {
@@ -206,7 +215,7 @@ impl Client {
             on_behalf_of: None,
             is_withdrawn: None,
             reports_locks: false,
-            router: Arc::new(Router::new(config, local)),
+            router: Arc::new(Router::new(config, local, own)),
         }
     }
 
@@ -240,13 +249,14 @@ impl Client {
         }
     }
 
-    /// Creates a client for the member `own` of a `cluster`. It rejects all other clusters, even the first one that it meets,
-    /// and each leader that lacks that member. Only `raftnoded` may use it.
+    /// Creates a client for a member. It uses no leader that the current greeting of that member contradicts. Only
+    /// `raftnoded` may use it.
     #[doc(hidden)]
-    pub fn of_member(config: ClientConfig, cluster: u128, own: Option<Member>) -> Self {
-        let client = Self::new(config);
-        client.router.keep_to(&format!("{cluster:032x}"), own);
-        client
+    pub fn of_member(
+        config: ClientConfig,
+        greeting: impl Fn() -> Welcome + Send + Sync + 'static,
+    ) -> Self {
+        Self::build(config, None, Some(Box::new(greeting)))
     }
 
     /// Returns a client on the same connection whose write has this tag.

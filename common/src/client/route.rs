@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{ClientConfig, link::Link};
+use super::{ClientConfig, link::Link, trust::contradicts};
 use crate::{
     error::Error,
     protocol::{Descent, EmbeddedMember},
@@ -28,10 +28,6 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often a client in use asks for the members. All that it knows may be replaced while it stays connected.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The shortest and the longest time to wait for the cluster id of an endpoint.
-const MIN_COMPARISON: Duration = Duration::from_millis(50);
-const MAX_COMPARISON: Duration = Duration::from_millis(500);
 
 /// The delay before a client opens standby connections. Short-lived clients need none.
 const STANDBY_DELAY: Duration = Duration::from_secs(1);
@@ -55,11 +51,11 @@ pub(super) struct State {
     pub(super) members: Vec<Member>,
     /// The cluster of the first member that replied. Members of other clusters are rejected, until
     /// [`Router::follow_restore`] chooses one.
-    cluster: Option<ChosenCluster>,
-    /// The member that forwards through this client.
-    own: Option<Member>,
-    /// Whether [`Router::compare_endpoints`] has succeeded.
-    compared: bool,
+    pub(super) cluster: Option<ChosenCluster>,
+    /// The greeting of the member that has last passed the [check](super::trust).
+    pub(super) trusted: Option<Welcome>,
+    /// Whether the check of the first member has begun, and has not passed. The next search then chooses `cluster` again.
+    pub(super) is_on_trial: bool,
     /// Whether any member has ever replied. If so, unreachable members are probably restarting.
     pub(super) reached: bool,
     /// The address of a member that stopped responding. It is tried last.
@@ -71,9 +67,9 @@ pub(super) struct State {
 }
 
 /// The one cluster that a client uses.
-struct ChosenCluster {
+pub(super) struct ChosenCluster {
     id: String,
-    lineage: Descent,
+    descent: Descent,
     /// The address at which the client first met it, for errors.
     met_at: String,
 }
@@ -82,7 +78,7 @@ impl ChosenCluster {
     fn new(id: &str, met_at: &str) -> Self {
         Self {
             id: id.to_owned(),
-            lineage: Descent::of(id),
+            descent: Descent::of(id),
             met_at: met_at.to_owned(),
         }
     }
@@ -93,6 +89,15 @@ impl State {
     pub(super) fn cached_link(&mut self, address: &str) -> Option<Link> {
         self.open.retain(|_, link| !link.is_closed());
         self.open.get(address).cloned()
+    }
+
+    /// Notes the members that a greeting lists. Those of an old image must not make the client forget the real ones.
+    pub(super) fn learn_members(&mut self, welcome: &Welcome) {
+        let trusted = self.trusted.as_ref();
+        let is_doubted = trusted.is_some_and(|trusted| contradicts(trusted, welcome));
+        if !is_doubted && !welcome.members.is_empty() {
+            self.members.clone_from(&welcome.members);
+        }
     }
 }
 
@@ -133,6 +138,9 @@ pub(super) fn successor(error: &Error) -> Option<&str> {
     }
 }
 
+/// Returns the current greeting of the member that a client works for.
+pub(super) type OwnGreeting = Box<dyn Fn() -> Welcome + Send + Sync>;
+
 /// Finds the connection for each request. All clones of a client share it.
 pub(super) struct Router {
     pub(super) config: ClientConfig,
@@ -140,6 +148,7 @@ pub(super) struct Router {
     refusal: Option<Error>,
     /// The member in this process.
     pub(super) local: Option<Arc<dyn EmbeddedMember>>,
+    pub(super) own: Option<OwnGreeting>,
     state: Mutex<State>,
     /// Held during a search, so that many waiting requests share one. Contains the last failure, so
     /// that requests that waited for this search do not repeat it.
@@ -147,7 +156,11 @@ pub(super) struct Router {
 }
 
 impl Router {
-    pub(super) fn new(mut config: ClientConfig, local: Option<Arc<dyn EmbeddedMember>>) -> Self {
+    pub(super) fn new(
+        mut config: ClientConfig,
+        local: Option<Arc<dyn EmbeddedMember>>,
+        own: Option<OwnGreeting>,
+    ) -> Self {
         let addresses = config.addresses();
         let refusal = addresses.as_ref().err().cloned();
         config.endpoints = addresses.unwrap_or_default();
@@ -156,6 +169,7 @@ impl Router {
             config,
             refusal,
             local,
+            own,
             state: Mutex::default(),
             search: tokio::sync::Mutex::default(),
         }
@@ -253,27 +267,8 @@ impl Router {
                 return Err(error.clone());
             }
 
-            let began = Instant::now();
             let may_forward = !self.config.relay;
-            let mut found = self.look_for_leader(stale, may_forward, avoid, None).await;
-
-            // Before the first request, make sure that the endpoints do not name two clusters. A relay has only one
-            // endpoint, so it needs no check.
-            let is_unchecked = {
-                let state = self.state();
-                state.cluster.is_some() && !state.compared
-            };
-            if is_unchecked && !self.config.relay {
-                let compared = self.compare_endpoints(began.elapsed()).await;
-
-                let mut state = self.state();
-                state.compared = compared.is_ok();
-                if !state.compared {
-                    (state.link, state.any) = (None, None);
-                }
-                found = compared.and(found);
-            }
-
+            let found = self.look_for_leader(stale, may_forward, avoid, None).await;
             if found.is_ok() && self.needs_standby() {
                 self.start_standby();
             }
@@ -291,46 +286,9 @@ impl Router {
         });
     }
 
-    /// Chooses the cluster before the first member can.
-    pub(super) fn keep_to(&self, cluster: &str, own: Option<Member>) {
-        let mut state = self.state();
-        state.cluster = Some(ChosenCluster::new(cluster, "this member"));
-        state.own = own;
-    }
-
-    /// Returns the member that this client works for.
-    fn own_member(&self) -> Option<Member> {
-        let Some(local) = &self.local else {
-            return self.state().own.clone();
-        };
-
-        let Welcome {
-            node_id, members, ..
-        } = local.welcome();
-        members.into_iter().find(|member| member.id == node_id)
-    }
-
-    /// Rejects a node that must get no request, by its greeting.
-    pub(super) fn check_greeting(&self, link: &Link, welcome: &Welcome) -> Result<(), Error> {
-        self.check_cluster(link.address(), &welcome.cluster_id)?;
-
-        // An old image of the leader's machine has the id of the cluster, and leads if it was the only voter then. But it
-        // lacks the members that have joined since.
-        let Some(own) = link.leads().then(|| self.own_member()).flatten() else {
-            return Ok(());
-        };
-        let is_own = |member: &Member| member.id == own.id && member.name == own.name;
-        match welcome.members.iter().any(is_own) {
-            true => Ok(()),
-            false => Err(Error::Unreachable {
-                reason: format!("it leads without {}", own.name),
-            }),
-        }
-    }
-
     /// Rejects members of another cluster than the first member's. A member whose data directory was
     /// deleted may have formed a new cluster.
-    fn check_cluster(&self, address: &str, cluster: &str) -> Result<(), Error> {
+    pub(super) fn check_cluster(&self, address: &str, cluster: &str) -> Result<(), Error> {
         // A member has no id while its cluster is being formed, so there is nothing to compare.
         if cluster.is_empty() {
             return Ok(());
@@ -386,7 +344,7 @@ impl Router {
         state
             .cluster
             .as_ref()
-            .map_or(0, |cluster| cluster.lineage.restored_at)
+            .map_or(0, |cluster| cluster.descent.restored_at)
     }
 
     /// Whether the connection for writes is open, and belongs to this cluster.
@@ -433,37 +391,6 @@ impl Router {
         is_replaced
     }
 
-    /// Checks that the endpoints that are not in the list of members belong to the same cluster.
-    /// Through a tunnel, this applies to all endpoints. They get little more time than the first
-    /// contact took.
-    async fn compare_endpoints(&self, contact: Duration) -> Result<(), Error> {
-        let unknown = self.unknown_endpoints();
-        let limit = (contact * 3).clamp(MIN_COMPARISON, MAX_COMPARISON);
-
-        // Only a reply from another cluster is an error. An endpoint may well be down.
-        let checks = unknown.iter().map(|address| async move {
-            match tokio::time::timeout(limit, self.dial(address, false)).await {
-                Ok(Err(error @ Error::OtherCluster { .. })) => Err(error),
-                _ => Ok(()),
-            }
-        });
-        futures::future::try_join_all(checks).await.map(drop)
-    }
-
-    /// Returns the endpoints that are not known to belong to the cluster.
-    fn unknown_endpoints(&self) -> Vec<String> {
-        let state = self.state();
-        let met_at = state.cluster.as_ref().map(|cluster| &cluster.met_at);
-        let is_member = |address: &String| {
-            let mut members = state.members.iter();
-            members.any(|member| member.client_address == *address)
-        };
-
-        let mut unknown = self.config.endpoints.clone();
-        unknown.retain(|endpoint| met_at != Some(endpoint) && !is_member(endpoint));
-        unknown
-    }
-
     /// Looks for the leader in the background, while a member forwards requests or is slow to reply.
     fn search_in_background(self: &Arc<Self>, state: &mut State, except: Option<&str>) {
         if state
@@ -494,10 +421,10 @@ impl Router {
         let (this, data) = (Arc::clone(self), link.data.clone());
         crate::task::spawn(async move {
             let greeting = data.greet(context_until(now + MEMBERS_INTERVAL), None);
-            if let Ok(Ok(welcome)) = greeting.await
-                && !welcome.members.is_empty()
-            {
-                this.state().members = welcome.members;
+            if let Ok(Ok(welcome)) = greeting.await {
+                let mut state = this.state();
+                state.learn_members(&welcome);
+                state.trusted = Some(welcome);
             }
         });
     }

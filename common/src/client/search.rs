@@ -3,7 +3,8 @@
 //! The search tries one member after the other. If a member does not reply within [`STAGGER`], the
 //! search also tries the next one, so a stopped process or a broken network delays it only briefly.
 //! Each reply names the members and the leader, which adds addresses to try. The search ends at the first member that
-//! leads. If all were tried and none leads, it has three more ways, in this order:
+//! leads, and that the client can [trust](super::trust). If all were tried and none leads, it has three more ways,
+//! in this order:
 //!
 //! 1. If the cluster has lost its majority and a member of a restored one has replied, it starts again in that cluster.
 //! 2. It waits once for the result of an election.
@@ -12,13 +13,17 @@
 //! [`Search`] only keeps the notes of one search. The methods of [`Router`] here send the greetings.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Duration,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::{Duration, Instant},
 };
 
-use futures::{StreamExt, stream::FuturesUnordered};
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
-use super::{link::Link, route::Router};
+use super::{
+    link::Link,
+    route::Router,
+    trust::{Answer, Evidence, Verdict, judge},
+};
 use crate::{
     error::Error,
     transport::{AwaitLeader, Hello, Service, Welcome},
@@ -52,6 +57,10 @@ struct Search {
     repeated: Vec<String>,
     /// The addresses that could not be used, and why.
     failed: Vec<(String, Error)>,
+    /// What each address has answered last. It may contradict a leader.
+    answers: BTreeMap<String, Answer>,
+    /// Why the search has first refused a member that it could have used.
+    objection: Option<Error>,
     /// The member that stopped responding. Others may still name it as the leader.
     silent: Option<String>,
     /// The last member that follows a leader, and that leader.
@@ -66,7 +75,10 @@ impl Search {
     /// Starts a search with all addresses that the router knows. Those in `avoid` come last.
     fn begin(router: &Router, avoid: &[String]) -> Self {
         let mut addresses = router.addresses();
-        let state = router.state();
+        let mut state = router.state();
+        if std::mem::take(&mut state.is_on_trial) {
+            state.cluster = None;
+        }
 
         // Move the last known leader to the front.
         if let Some(leader) = &state.leader {
@@ -109,6 +121,8 @@ impl Search {
     /// Notes the reply of a member that does not lead.
     fn note(&mut self, address: String, welcome: Welcome) {
         self.replied.push(address.clone());
+        self.answers
+            .insert(address.clone(), Answer::Greeting(welcome.clone()));
 
         // The member may know addresses that the client lacks.
         for member in welcome.members {
@@ -169,7 +183,11 @@ impl Search {
     /// Returns why there is no connection to a leader. `reached` says whether any member has ever replied to this
     /// client.
     fn failure(self, reached: bool) -> Error {
-        // What a member has said about the leader is the best explanation.
+        if let Some(objection) = self.objection {
+            return objection;
+        }
+
+        // What a member has said about the leader is the next best explanation.
         if let Some((_, leader)) = &self.follower {
             let Leader { name, address, .. } = leader;
             return Error::NoLeader {
@@ -268,12 +286,10 @@ impl Router {
             };
 
             match reply {
-                Some((address, Ok((link, welcome)))) => {
-                    let leads = self.record_greeting(&link, &welcome);
-                    if leads || stale {
+                Some((_, Ok((link, welcome)))) => {
+                    if self.accept(&mut search, &link, welcome, stale).await {
                         return Ok(link);
                     }
-                    search.note(address, welcome);
                 }
                 Some((address, Err(error))) => search.failed.push((address, error)),
 
@@ -283,8 +299,9 @@ impl Router {
                 // All members were tried, and none leads.
                 None => {
                     // Start again if the cluster was restored. Do not move if it may still work: a follower may reach a
-                    // leader that this client cannot, and the member that was left out may lead.
-                    let may_still_work = search.detour().is_some() || except.is_some();
+                    // leader that this client cannot, and the member that was left out or refused may lead.
+                    let may_still_work =
+                        search.detour().is_some() || except.is_some() || search.objection.is_some();
                     if !may_still_work && self.follow_restore(search.voters.len(), &search.failed) {
                         search = Search::begin(self, avoid);
                         continue;
@@ -307,9 +324,12 @@ impl Router {
             let through = through.to_owned();
             let follow_leader = false;
             match self.dial(&through, follow_leader).await {
-                Ok((link, _)) => {
-                    self.forward_through(&link);
-                    return Ok(link);
+                Ok((link, welcome)) => {
+                    let may_follow = true;
+                    if self.accept(&mut search, &link, welcome, may_follow).await {
+                        self.forward_through(&link);
+                        return Ok(link);
+                    }
                 }
                 Err(error) => search.failed.push((through, error)),
             }
@@ -319,16 +339,88 @@ impl Router {
         Err(search.failure(reached))
     }
 
-    /// Stores what a member reported in its greeting, and keeps its connection for requests. Returns whether it leads.
-    fn record_greeting(&self, link: &Link, welcome: &Welcome) -> bool {
+    /// Notes a greeting, and returns whether its member gets the requests. It must lead, unless it `may_follow`.
+    async fn accept(
+        &self,
+        search: &mut Search,
+        link: &Link,
+        welcome: Welcome,
+        may_follow: bool,
+    ) -> bool {
+        let address = link.address().to_owned();
+        if !link.leads() && !may_follow {
+            self.record_greeting(link, &welcome);
+            search.note(address, welcome);
+            return false;
+        }
+
+        search
+            .answers
+            .insert(address.clone(), Answer::Greeting(welcome.clone()));
+        let is_first = self.state().trusted.is_none();
+        self.state().is_on_trial = is_first;
+        loop {
+            match self.verdict(&address, &welcome, search) {
+                Verdict::Use => break,
+                Verdict::Ask(witnesses) => {
+                    let answers = witnesses.into_iter().map(|witness| self.ask(witness));
+                    search.answers.extend(join_all(answers).await);
+                }
+                Verdict::Refuse(objection) => {
+                    self.state().any = None;
+                    search.objection.get_or_insert(objection);
+                    return false;
+                }
+            }
+        }
+
+        if !welcome.cluster_id.is_empty() {
+            let mut state = self.state();
+            (state.trusted, state.is_on_trial) = (Some(welcome.clone()), false);
+        }
+        self.record_greeting(link, &welcome);
+        true
+    }
+
+    /// Judges a candidate by all that the client knows now.
+    fn verdict(&self, address: &str, candidate: &Welcome, search: &Search) -> Verdict {
+        let own = self.own.as_ref().map(|greeting| greeting());
+        let known = self.addresses();
+        let state = self.state();
+
+        let evidence = Evidence {
+            endpoints: &self.config.endpoints,
+            known: &known,
+            own: own.as_ref(),
+            trusted: state.trusted.as_ref(),
+            answers: &search.answers,
+        };
+        judge(address, candidate, &evidence)
+    }
+
+    /// Greets a witness. One that hangs must leave time for the request.
+    async fn ask(&self, address: String) -> (String, Answer) {
+        let (began, follow_leader) = (Instant::now(), true);
+        let greeting = self.dial(&address, follow_leader);
+
+        let answer = match tokio::time::timeout(self.config.timeout / 2, greeting).await {
+            Ok(Ok((_, welcome))) => Answer::Greeting(welcome),
+            Ok(Err(error @ Error::OtherCluster { .. })) => Answer::Foreign(error),
+            Ok(Err(Error::Overloaded { .. })) | Err(_) => Answer::Silence,
+            Ok(Err(_)) if began.elapsed() >= self.config.connect_timeout => Answer::Silence,
+            Ok(Err(_)) => Answer::Down,
+        };
+        (address, answer)
+    }
+
+    /// Stores what a member reported in its greeting, and keeps its connection for requests.
+    fn record_greeting(&self, link: &Link, welcome: &Welcome) {
         let local_leader = self.local_leader();
         let mut state = self.state();
         state.reached = true;
 
-        // A member may know no members or no leader. Keep what the router knows in that case.
-        if !welcome.members.is_empty() {
-            state.members.clone_from(&welcome.members);
-        }
+        // A member may know no leader. Keep what the router knows in that case.
+        state.learn_members(welcome);
         if welcome.leader.is_some() {
             state.leader.clone_from(&welcome.leader);
         }
@@ -349,7 +441,6 @@ impl Router {
             // This member can serve stale reads until the leader is found.
             state.any = Some(link.clone());
         }
-        link.leads()
     }
 
     /// Opens a connection that only the caller uses, as a watch does. The router only notes the members that it learns.
@@ -359,9 +450,7 @@ impl Router {
 
         let mut state = self.state();
         state.reached = true;
-        if !welcome.members.is_empty() {
-            state.members = welcome.members;
-        }
+        state.learn_members(&welcome);
         Ok(link)
     }
 
@@ -391,7 +480,7 @@ impl Router {
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
         };
 
-        self.check_greeting(&link, &welcome)?;
+        self.check_cluster(address, &welcome.cluster_id)?;
         Ok((link, welcome))
     }
 
@@ -413,7 +502,7 @@ impl Router {
                 .greet(await_leader, STAGGER + self.allowance() + wait)
                 .await
         {
-            self.check_greeting(&link, &welcome)?;
+            self.check_cluster(address, &welcome.cluster_id)?;
             return Ok((link, welcome));
         }
 
@@ -443,9 +532,11 @@ impl Router {
 
         while let Some((greeted, address)) = greetings.next().await {
             match greeted {
-                Ok((link, welcome)) if self.record_greeting(&link, &welcome) => return Some(link),
-                Ok((_, welcome)) => {
-                    search.note(address, welcome);
+                Ok((link, welcome)) => {
+                    let may_follow = false;
+                    if self.accept(search, &link, welcome, may_follow).await {
+                        return Some(link);
+                    }
 
                     // The reply has queued addresses, perhaps that of the new leader. Let the caller try them at once.
                     if !search.waiting.is_empty() {
@@ -474,6 +565,7 @@ mod tests {
                 leader: None,
                 members: Vec::new(),
                 max_request_bytes: 0,
+                lineage: None,
             };
             search.note(address.to_owned(), welcome);
         }

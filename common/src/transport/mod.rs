@@ -28,6 +28,7 @@ mod endpoint;
 pub mod names;
 mod rotation;
 mod socket;
+mod welcome;
 
 use std::{io, time::Duration};
 
@@ -39,10 +40,7 @@ use tokio::{
 };
 use tokio_util::codec::{Framed, FramedParts};
 
-use crate::{
-    token::Token,
-    types::{Leader, Member, NodeId},
-};
+use crate::{token::Token, types::NodeId};
 
 pub use address::HostPort;
 #[doc(hidden)]
@@ -56,6 +54,7 @@ pub use socket::{
     Credentials, MEMBER_NAME, Peer, Socket, certificate_pem, connect, key_of, refuse_tls,
     server_config,
 };
+pub use welcome::Welcome;
 
 /// The lowest version that [`Client`](crate::Client) and the members of this release speak: that of raftnode 0.6.
 pub const PROTOCOL_VERSION: u32 = 13;
@@ -160,23 +159,6 @@ impl Hello {
     pub fn is_forwarding(&self) -> bool {
         self.program.ends_with(FORWARDING)
     }
-}
-
-/// The reply of a server that accepts the connection.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Welcome {
-    /// The protocol version of the connection: the highest that both sides speak.
-    pub protocol: u32,
-    /// The id of the cluster, as 32 hexadecimal digits. It is empty until the cluster is formed.
-    pub cluster_id: String,
-    /// The id of this member. It is 0 until the cluster is formed.
-    pub node_id: NodeId,
-    /// The leader, if this member knows one.
-    pub leader: Option<Leader>,
-    /// The members that this member knows.
-    pub members: Vec<Member>,
-    /// The maximum size of a request.
-    pub max_request_bytes: u64,
 }
 
 /// The reply of a server to a [`Hello`].

@@ -39,14 +39,13 @@ async fn a_url_that_asks_for_tls_gets_no_plain_text() {
 }
 
 #[tokio::test]
-async fn an_endpoint_that_is_silent_does_not_delay_the_first_request() {
+async fn an_endpoint_that_is_silent_leaves_time_for_the_first_request() {
     let leader = Played::start(1, Greeting::Leads, Behaviour::Done).await;
     let silent = Played::start(2, Greeting::Silence, Behaviour::Silence).await;
     leader.belongs_to("a");
     let mut config = config([&leader, &silent]);
-    config.connect_timeout = NEVER;
-    let client = Client::connect(config).await.unwrap();
-    client.write(put("k")).await.unwrap();
+    (config.connect_timeout, config.timeout) = (NEVER, Duration::from_secs(2));
+    Client::new(config).write(put("k")).await.unwrap();
 }
 
 #[tokio::test]

@@ -47,6 +47,7 @@ impl EmbeddedMember for Inside {
             leader: Some(self.leader.clone()),
             members: Vec::new(),
             max_request_bytes: 5_000,
+            lineage: None,
         }
     }
 

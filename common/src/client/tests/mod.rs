@@ -159,6 +159,7 @@ async fn greet(me: &Leader, script: &Mutex<Script>) -> HelloReply {
         leader,
         members: Vec::new(),
         max_request_bytes: 5_000,
+        lineage: None,
     };
     HelloReply::Welcome(welcome)
 }

@@ -191,6 +191,7 @@ async fn serve(socket: TcpStream, id: u64, leader: Leader, state: Arc<Mutex<Stat
         leader: Some(leader),
         members: Vec::new(),
         max_request_bytes: 50_000,
+        lineage: None,
     };
     let _ = connection.send(HelloReply::Welcome(welcome)).await;
     let mut connection: Connection<ClientMessage<DataRequest>, Response<DataResponse>> =

@@ -57,6 +57,7 @@ use crate::{
             admission, large_change::LargeChanges, large_read::LargeRead, read::Read,
             reply_size::reply_bytes,
         },
+        routing::route::greeting,
         rules::{self, etcd::check_parts},
     },
 };
@@ -216,15 +217,17 @@ impl Service {
             leader: None,
             members: Vec::new(),
             max_request_bytes: self.bounds().max_run_bytes() as u64,
+            lineage: None,
         };
 
         if let Some(replica) = self.replica() {
-            welcome.cluster_id = format!("{:032x}", replica.cluster_id);
-            welcome.node_id = replica.consensus.node_id();
-            if !self.local.lifecycle.is_closed() {
-                welcome.leader = replica.consensus.leader();
+            welcome = Welcome {
+                max_request_bytes: welcome.max_request_bytes,
+                ..greeting(&replica.raft)
+            };
+            if self.local.lifecycle.is_closed() {
+                welcome.leader = None;
             }
-            welcome.members = replica.raft.members();
         }
         welcome
     }

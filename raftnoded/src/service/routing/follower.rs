@@ -44,7 +44,8 @@ impl FollowerReads {
         let (queue, waiting) = mpsc::unbounded_channel();
 
         // Use a separate connection, because forwarded writes can fill the other one.
-        let rounds = run_rounds(raft, Forwarder::new(keys), waiting);
+        let forwarder = Forwarder::new(&raft, keys);
+        let rounds = run_rounds(raft, forwarder, waiting);
         tasks::essential("follower reads", rounds);
         Self(queue)
     }
@@ -105,9 +106,7 @@ async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> 
 
     let sent = Instant::now();
     let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
-    let client = forwarder
-        .client(consensus, witness.cluster, &leader.address, sent + timeout)
-        .ok()?;
+    let client = forwarder.client(&leader.address, sent + timeout).ok()?;
 
     tokio::select! {
         biased;

@@ -8,11 +8,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{Client, ClientConfig, Error, transport::Credentials, types::Leader};
+use common::{
+    Client, ClientConfig, Error,
+    transport::{Credentials, LATEST_PROTOCOL, Welcome},
+    types::Leader,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use raftnoded_base::{process::deadline, tls::Keys};
-use raftnoded_raft::{Consensus, ReadError, Timeouts};
+use raftnoded_raft::{RaftMember, ReadError, Timeouts};
 
 use crate::service::{
     context::{call::Call, node::LocalNode, replica::Replica, sender::Identity},
@@ -25,30 +29,44 @@ const MARGIN: Duration = Duration::from_millis(20);
 /// The longest pause between two attempts. A leader may regain its majority without any change of the leader.
 const RETRY_EVERY: Duration = Duration::from_millis(50);
 
+/// How many terms of its lineage a member puts into a greeting. A leader that is further behind is refused anyway.
+const GREETED_TERMS: usize = 8;
+
+/// Returns what a member tells about its cluster, without a limit for requests.
+pub(crate) fn greeting(raft: &RaftMember) -> Welcome {
+    let consensus = raft.consensus();
+    let lineage = consensus.lineage().recent(GREETED_TERMS);
+    Welcome {
+        protocol: LATEST_PROTOCOL,
+        cluster_id: format!("{:032x}", lineage.cluster()),
+        node_id: consensus.node_id(),
+        leader: consensus.leader(),
+        members: raft.members(),
+        max_request_bytes: u64::MAX,
+        lineage: Some(lineage),
+    }
+}
+
 /// The address of the leader, and a client for it.
 pub(crate) struct Forwarder {
+    raft: Arc<RaftMember>,
     credentials: Option<Credentials>,
     current: Mutex<Option<(String, Client)>>,
 }
 
 impl Forwarder {
     /// A member of a closed cluster identifies itself with its key.
-    pub(crate) fn new(keys: Option<&Keys>) -> Self {
+    pub(crate) fn new(raft: &Arc<RaftMember>, keys: Option<&Keys>) -> Self {
         Self {
+            raft: Arc::clone(raft),
             credentials: keys.map(|keys| keys.credentials().clone()),
             current: Mutex::default(),
         }
     }
 
-    /// Returns a client for the leader of a `cluster`. Another node may have taken the address of a leader that has just
-    /// died, so the client checks each greeting.
-    pub(crate) fn client(
-        &self,
-        consensus: &Consensus,
-        cluster: u128,
-        address: &str,
-        deadline: Instant,
-    ) -> Result<Client, Error> {
+    /// Returns a client for the leader. Another node may have taken the address of a leader that has just died, so the
+    /// client compares each greeting with that of this member.
+    pub(crate) fn client(&self, address: &str, deadline: Instant) -> Result<Client, Error> {
         let timeout = time_to_forward(deadline)?;
 
         // Keep the client, and thereby its connection, until the leader has another address.
@@ -61,9 +79,8 @@ impl Forwarder {
                 config.connect_timeout = Timeouts::CALL;
                 config.credentials = self.credentials.clone();
 
-                let mut members = consensus.members().into_iter();
-                let own = members.find(|member| member.id == consensus.node_id());
-                let client = Client::of_member(config, cluster, own);
+                let raft = Arc::clone(&self.raft);
+                let client = Client::of_member(config, move || greeting(&raft));
                 *current = Some((address.to_owned(), client.clone()));
                 client
             }
@@ -100,7 +117,7 @@ impl Router {
             node: Arc::clone(node),
             replica: Arc::clone(replica),
             statistics: Arc::clone(statistics),
-            forwarder: Forwarder::new(node.keys.as_deref()),
+            forwarder: Forwarder::new(&replica.raft, node.keys.as_deref()),
         })
     }
 
@@ -177,10 +194,8 @@ impl Router {
     {
         let is_read = matches!(work, Work::Read(_));
         Box::pin(async move {
-            let (consensus, cluster) = (&self.replica.consensus, self.replica.cluster_id);
-            let client =
-                self.forwarder
-                    .client(consensus, cluster, &leader.address, call.deadline)?;
+            let consensus = &self.replica.consensus;
+            let client = self.forwarder.client(&leader.address, call.deadline)?;
             let client = match call.sender {
                 Identity::Cluster => client,
                 Identity::Token(token) => client.on_behalf_of(token),

@@ -10,11 +10,9 @@ use tarpc::{ClientMessage, Request};
 use super::bytes_of;
 use crate::{
     BloomFilter,
-    protocol::{ControlRequest, DataRequest},
+    protocol::{ControlRequest, DataRequest, Lineage},
     token::TokenId,
-    transport::{
-        AwaitLeader, Hello, HelloReply, PROTOCOL_VERSION, Service, Welcome, context_until,
-    },
+    transport::{AwaitLeader, Hello, HelloReply, LATEST_PROTOCOL, Service, Welcome, context_until},
     types::*,
 };
 pub(super) use responses::{control_responses, data_responses};
@@ -65,12 +63,13 @@ pub(super) fn hellos() -> Vec<Vec<u8>> {
 pub(super) fn hello_replies() -> Vec<Vec<u8>> {
     let replies = [
         HelloReply::Welcome(Welcome {
-            protocol: PROTOCOL_VERSION,
+            protocol: LATEST_PROTOCOL,
             cluster_id: "0123456789abcdef0123456789abcdef".to_owned(),
             node_id: 1,
             leader: Some(leader()),
             members: (1..4).map(member).collect(),
             max_request_bytes: 2 << 20,
+            lineage: Some(Lineage::of_entry(7, 1 << 32, 5)),
         }),
         HelloReply::Refused {
             message: "another version".to_owned(),
