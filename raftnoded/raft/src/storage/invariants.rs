@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn a_member_changes_its_vote_within_a_term_only_for_the_winner() {
-        let elected = Vote::new_committed;
+        let elected = |term: u64, node| Vote::new_committed(term.into(), node);
         for (old, new, is_allowed) in [
             (Vote::new(2.into(), 1), Vote::new(3.into(), 2), true),
             (Vote::new(2.into(), 1), elected(2, 1), true),

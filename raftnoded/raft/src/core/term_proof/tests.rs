@@ -181,7 +181,7 @@ async fn a_leader_that_votes_for_another_during_the_question_does_not_count_itse
     let leader = Leader::elect().await;
 
     // The log has a vote before the metrics show it.
-    let (mut log, later) = (leader.log.clone(), Vote::new(leader.term() + 1, 3));
+    let (mut log, later) = (leader.log.clone(), Vote::new((leader.term() + 1).into(), 3));
     let voting = async { log.save_vote(&later).await.unwrap() };
     assert!(!leader.confirms(voting, leader.term()).await);
 }
