@@ -10,7 +10,6 @@ use std::{
 };
 
 use common::types::{Lag, Problem, ProblemCode};
-use openraft::async_runtime::WatchReceiver;
 use raftnoded_base::process::disk::Level;
 
 use super::{consensus::Consensus, links::Links};
@@ -190,7 +189,7 @@ pub(crate) fn offered_level(consensus: &Consensus) -> Level {
     let is_learner = || {
         membership
             .membership()
-            .learner_ids()
+            .non_write_voter_ids()
             .any(|learner| learner == id)
     };
 
