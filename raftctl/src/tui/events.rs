@@ -295,7 +295,7 @@ mod tests {
             "n1 started as a new node"
         );
         assert_eq!(of_member(None, &new, away)[0].1, "n1 is up");
-        let events = of_membership(&[member(1)], &[Member { id: 4, ..member(1) }]);
+        let events = of_membership(&[member(1)], &[Member { id: 4, ..member(1) }], &[]);
         assert_eq!(events[0].1, "new n1 (id 4) was added as a voter");
         assert_eq!(events[1].1, "old n1 (id 1) was removed");
     }

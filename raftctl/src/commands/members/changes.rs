@@ -84,8 +84,7 @@ impl Changes<'_> {
         }
 
         if node.spare {
-            self.send(async |client| client.set_spare(id, true).await)
-                .await?;
+            self.continue_as_spare(id).await?;
         }
 
         let is_done = |cluster: &Survey| {
@@ -337,19 +336,17 @@ impl Changes<'_> {
             ..Action::begin("demoted")
         };
 
-        // Only a member without a vote can become a spare.
-        if seen.member.voter || !spare {
-            let request = SetMemberRequest {
-                voter: Some(false),
-                force,
-                ..unchanged(seen)
-            };
-            self.set(request).await?;
-        }
-        if spare {
-            self.send(async |client| client.set_spare(id, true).await)
-                .await?;
-        }
+        let request = SetMemberRequest {
+            voter: Some(false),
+            force,
+            ..unchanged(seen)
+        };
+        match (spare, seen.member.voter) {
+            (false, _) => self.set(request).await?,
+            (true, false) => self.set_spare(id).await?,
+            // Only a member without a vote can become a spare.
+            (true, true) => self.continue_as_spare(self.set(request).await?).await?,
+        };
 
         let is_done = |cluster: &Survey| cluster.member(id).is_some_and(|seen| seen.kind() == kind);
         let wait = Some(self.invocation.timeout);
@@ -447,6 +444,19 @@ impl Changes<'_> {
             true => self.invocation.prompt.confirm(clause).await,
             false => Ok(()),
         }
+    }
+
+    async fn set_spare(&self, id: u64) -> Result<u64, Failure> {
+        self.send(async |client| client.set_spare(id, true).await)
+            .await
+    }
+
+    /// Makes a member a spare, after this command has made it a learner.
+    async fn continue_as_spare(&self, id: u64) -> Result<u64, Failure> {
+        self.set_spare(id).await.map_err(|failure| {
+            let next = format!("`raftctl members demote id:{id} --spare` makes it a spare");
+            failure.after("the member is a learner now", next)
+        })
     }
 
     async fn set(&self, request: SetMemberRequest) -> Result<u64, Failure> {
