@@ -358,6 +358,27 @@ async fn an_interrupted_finish_is_reported_and_resumes() {
 }
 
 #[tokio::test]
+async fn spares_are_refused_until_the_upgrade_is_finished() {
+    let mut cluster = at_level(BASE_LEVEL, false).await;
+    let client = cluster.client().await;
+    for refused in [
+        client.set_spare(2, true).await,
+        client.replace_member(1, 2).await,
+    ] {
+        assert!(
+            matches!(refused, Err(common::Error::UpgradeRequired { .. })),
+            "{refused:?}"
+        );
+    }
+
+    let peer = cluster.members()[0].peer().to_owned();
+    let spare = cluster.add(&["--join", &peer, "--spare"]);
+    let (_, stderr) = cluster.member(spare).refused().await;
+    assert!(stderr.contains("raftctl upgrade finish"), "{stderr}");
+    assert_eq!(cluster.status(0).await.expect("status").members.len(), 2);
+}
+
+#[tokio::test]
 async fn a_follower_forwards_the_finish() {
     let cluster = at_level(BASE_LEVEL, false).await;
     let data = cluster.direct(1).await.data;

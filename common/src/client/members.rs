@@ -51,11 +51,8 @@ impl Client {
     /// # Errors
     /// [`Error::Invalid`] if the member votes.
     pub async fn set_spare(&self, id: NodeId, is_spare: bool) -> Result<Member, Error> {
-        let role = match is_spare {
-            true => AssignedRole::Spare,
-            false => AssignedRole::Learner,
-        };
-        self.assign_role(id, role).await
+        self.assign_role(id, AssignedRole::of_learner(is_spare))
+            .await
     }
 
     /// Lets the learner or spare `new` take the place of the voter `old`, and returns `new`.

@@ -377,6 +377,13 @@ pub enum AssignedRole {
     },
 }
 
+impl AssignedRole {
+    /// Returns the role of a spare, or that of a plain learner.
+    pub fn of_learner(is_spare: bool) -> Self {
+        if is_spare { Self::Spare } else { Self::Learner }
+    }
+}
+
 /// Removes a member. A leader transfers its leadership first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveMemberRequest {

@@ -9,7 +9,7 @@
 //! | [`member`] | Creates and connects all parts. Its [`Service`] passes the calls of the server to them. |
 //! | [`reports`] | Describes this member: its status, problems, metrics and clients. |
 //! | [`backup`] | Serves, makes and checks backups, and uploads the log. |
-//! | [`jobs`] | Runs large changes, reports the reads of caches, and measures quotas and memory. |
+//! | [`jobs`] | Runs large changes, reports takeovers and the reads of caches, and measures quotas and memory. |
 //! | [`etcd`] | Runs the reads and watches of etcd clients. |
 //! | [`requests`] | Runs writes, reads and watches. |
 //! | [`access`] | Checks logins and rights, and writes the audit log. |

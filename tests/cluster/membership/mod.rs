@@ -6,6 +6,7 @@ mod lost;
 #[cfg(feature = "simulation")]
 mod past;
 mod removal;
+mod spare;
 mod under_load;
 
 use std::time::Duration;

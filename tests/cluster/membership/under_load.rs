@@ -14,8 +14,8 @@ use common::{
 };
 use tokio::task::JoinHandle;
 
-use super::{add, add_waiting, members, operator, put, remove, wait_for_members};
-use crate::harness::cluster::{Cluster, FAST_ELECTIONS, wait_for};
+use super::{add, add_waiting, members, operator, put, remove, spare, wait_for_members};
+use crate::harness::cluster::{Access, Cluster, FAST_ELECTIONS, wait_for};
 
 /// Writers in the background. None of their writes may fail.
 struct Writers {
@@ -130,6 +130,27 @@ async fn a_cluster_grows_to_seven_members_and_shrinks_without_a_failed_write() {
             .expect("get");
         assert!(got.entry.is_some(), "{key}");
     }
+}
+
+#[tokio::test]
+async fn three_voters_and_a_spare_survive_the_loss_of_two_machines_without_a_command() {
+    let mut cluster = spare::three_and_a_spare(Access::Open, Duration::from_secs(1)).await;
+    let writers = Writers::start(&cluster, 4).await;
+    writers.more().await;
+
+    // Lose the leader, and then another founder.
+    let first = cluster.leader().await;
+    cluster.member(first).kill();
+    spare::wait_for_takeover(&cluster, first as u64 + 1, 4).await;
+    writers.more().await;
+    cluster.member((first + 1) % 3).kill();
+    writers.more().await;
+
+    let keys = writers.stop().await;
+    cluster.assert_replicas_equal("load").await;
+    let found = cluster.replica(3, "load").await;
+    assert_eq!(found.len(), keys.len());
+    assert!(keys.iter().all(|key| found.contains_key(key.as_bytes())));
 }
 
 /// Returns the ids of the members if no membership change is pending. Checks twice, because a change

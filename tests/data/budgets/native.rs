@@ -476,6 +476,7 @@ fn routes() -> Vec<(&'static str, &'static str, String, u16)> {
         ("get /metrics/targets", "", none(), 200),
         ("get /v1/status", "", none(), 200),
         ("get /v1/members", "", none(), 200),
+        ("patch /v1/members/{id}", "spare=true", none(), 404),
         ("get /v1/openapi.json", "", none(), 200),
         ("get /v1/kv/{namespace}/{key}", "meta=true", none(), 200),
         ("put /v1/kv/{namespace}/{key}", "", " ".repeat(MIB), 200),

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
+    compatibility::levels::join,
     harness::{
         cluster::{Access, Cluster, FAST_ELECTIONS, wait_for},
         curl::{Http, curl},
@@ -28,6 +29,7 @@ async fn any_token_lists_the_members_even_without_a_majority() {
                 "name": it.name,
                 "client_address": it.client_address,
                 "voter": true,
+                "spare": false,
                 "leader": leader == Some(&it.client_address),
             })
         });
@@ -81,6 +83,40 @@ async fn prometheus_discovers_the_members_even_without_a_majority() {
     })
     .await;
     assert_eq!(get(&monitor).expect(200).json(), expected);
+}
+
+#[tokio::test]
+async fn only_an_operator_makes_a_learner_a_spare() {
+    let mut cluster = Access::Closed.start(1, &[]).await;
+    let learner = join(&mut cluster, &["--learner"]).await;
+    let (monitor, ca) = application(&cluster, &["monitor"]).await;
+    let send = |token: &str, method, path| {
+        let url = format!("https://{}/v1/members{path}", cluster.address(learner));
+        curl(&[
+            "--cacert",
+            &ca,
+            "--oauth2-bearer",
+            token,
+            "-X",
+            method,
+            &url,
+        ])
+        .expect("response")
+    };
+    cluster.settled().await;
+    send(&monitor, "PATCH", "/2?spare=true").fails(403, "forbidden");
+
+    let added = cluster.raftctl(0).run(&["user", "add", "night", "operate"]);
+    let operator = added.stdout.trim();
+    cluster.settled().await;
+    send(operator, "PATCH", "/1?spare=true").fails(400, "invalid");
+    for (path, is_spare) in [("/2?spare=true", true), ("/2?spare=false", false)] {
+        send(operator, "PATCH", path).expect(204);
+        wait_for("the list has the role", async || {
+            (send(&monitor, "GET", "").json()["members"][1]["spare"] == is_spare).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test]

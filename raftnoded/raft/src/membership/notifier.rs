@@ -132,13 +132,11 @@ impl Notifier {
     /// Tells members that they were removed. One that misses it asks when it hears no leader.
     pub(super) fn dismiss(&self, before: &ClusterView, gone: impl IntoIterator<Item = u64>) {
         for id in gone {
-            let Some(info) = before
-                .members
-                .get(&id)
-                .filter(|_| id != self.consensus.node_id())
-            else {
+            // A member may win an election during its own removal, and complete it.
+            if id == self.consensus.node_id() {
                 continue;
-            };
+            }
+            let info = &before.members[&id];
             tracing::info!(id, name = info.name, "member removed");
 
             // Call it in the background, because a removed member is often down.

@@ -497,6 +497,10 @@ impl Requests {
 
         // Add it and remove those members in one change.
         let id = self.consensus.highest_id() + 1;
+        assert!(
+            !situation.members.contains_key(&id),
+            "an id is never reused"
+        );
         let removals = superseded.iter().flat_map(|id| removal(&situation, *id));
         let changes = removals.chain([set(id, info.clone())]).collect();
         let (retain, force) = (true, false);

@@ -38,7 +38,7 @@ use std::sync::Arc;
 use axum::{
     Router,
     http::{HeaderValue, Method, header},
-    routing::{get, post},
+    routing::{get, patch, post},
 };
 use tower_http::cors::CorsLayer;
 
@@ -91,6 +91,7 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
             get(locks::holder).post(locks::acquire),
         )
         .route("/v1/members", get(members::list))
+        .route("/v1/members/{id}", patch(members::change))
         // This shows the names of namespaces, so it is not on the health port, which needs no token.
         .route("/metrics/namespaces", get(health::namespace_metrics))
         .route("/v1/status", get(health::status))

@@ -51,6 +51,7 @@ use super::{
         locks::acquire,
         locks::holder,
         members::list,
+        members::change,
         health::status,
         health::live,
         health::ready,

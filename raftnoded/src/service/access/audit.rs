@@ -298,6 +298,16 @@ impl AuditLog {
         })
     }
 
+    /// Records a change that the cluster has made by itself. Its line has no user.
+    pub(crate) fn record_own(&self, action: &'static str, subject: String) {
+        let line = Line {
+            action,
+            subject,
+            ..Line::default()
+        };
+        self.record_result(self.is_on.then(|| Box::new(line)), None);
+    }
+
     /// Records the result of a write.
     pub(crate) fn record_write(
         &self,

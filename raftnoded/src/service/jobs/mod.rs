@@ -6,3 +6,4 @@ pub(super) mod large_changes;
 pub(super) mod pools;
 pub(super) mod quota;
 pub(super) mod settings;
+pub(super) mod takeovers;

@@ -38,7 +38,7 @@ use crate::service::{
     fitness::Fitness,
     jobs::{
         cache_reports::CacheReporter, large_changes::LargeChangeRunner, pools::PoolResizer,
-        quota::UsageMeter, settings::SettingsExchange,
+        quota::UsageMeter, settings::SettingsExchange, takeovers::TakeoverLog,
     },
     requests::{
         cache_reads::CacheReads,
@@ -72,6 +72,7 @@ pub(crate) struct Joined {
     cache_reporter: Arc<CacheReporter>,
     usage_meter: Arc<UsageMeter>,
     settings_exchange: Arc<SettingsExchange>,
+    takeover_log: Arc<TakeoverLog>,
 }
 
 /// The parts that serve etcd clients.
@@ -181,6 +182,7 @@ impl Joined {
         let cache_reporter = CacheReporter::new(&cache_reads, &writes);
         let usage_meter = UsageMeter::new(&replica, &local.usage);
         let settings_exchange = SettingsExchange::new(&replica, settings, &fitness, &writes);
+        let takeover_log = TakeoverLog::new(&replica, audit);
 
         Self {
             replica,
@@ -198,6 +200,7 @@ impl Joined {
             cache_reporter,
             usage_meter,
             settings_exchange,
+            takeover_log,
         }
     }
 
@@ -217,6 +220,7 @@ impl Joined {
             restarting("uploading the log", &self.backups.shipping, Shipping::run),
             restarting("quotas", &self.usage_meter, UsageMeter::run),
             restarting("settings", &self.settings_exchange, SettingsExchange::run),
+            restarting("takeovers", &self.takeover_log, TakeoverLog::run),
         ]
     }
 

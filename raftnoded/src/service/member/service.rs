@@ -8,16 +8,16 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Error,
+    Client, ClientConfig, Error,
     protocol::{
-        Command, Step, StepResult,
+        Command, ControlRequest, Step, StepResult,
         etcd::{DEFAULT_NAMESPACE, Reply, Txn},
     },
     token::{InvalidToken, Token},
     transport::{LATEST_PROTOCOL, Welcome},
     types::{
-        CollectionKind, ConnectedClient, Consistency, Grant, Member, MemberDetails, MemberStatus,
-        Revision,
+        AssignRoleRequest, AssignedRole, CollectionKind, ConnectedClient, Consistency, Grant,
+        Member, MemberDetails, MemberStatus, Revision,
     },
 };
 use futures::future::{self, Either, FutureExt};
@@ -58,6 +58,7 @@ use crate::{
             reply_size::reply_bytes,
         },
         routing::route::greeting,
+        rules::control,
         rules::{self, etcd::check_parts},
     },
 };
@@ -533,6 +534,41 @@ impl Service {
         account: &Account,
     ) -> Result<Watches, Error> {
         Watches::new(&self.joined_for_any()?.etcd.streams, tenant, account)
+    }
+}
+
+/// Spares, for protocols that have no control connection to the leader.
+impl Service {
+    pub(crate) fn spares(&self) -> Vec<u64> {
+        let replica = self.replica();
+        replica.map_or_else(Vec::new, |replica| replica.consensus.spares())
+    }
+
+    /// Makes a learner a spare, or a spare a plain learner.
+    ///
+    /// The leader gets the request with the rights of this member. So the rules for the sender are applied here.
+    pub(crate) async fn set_spare(
+        &self,
+        sender: Identity,
+        id: u64,
+        is_spare: bool,
+    ) -> Result<(), Error> {
+        let role = AssignedRole::of_learner(is_spare);
+        let request = AssignRoleRequest { id, role };
+        let rules = control::rules(&ControlRequest::AssignRole { request });
+        self.permit(sender, Need::Grant(rules.grant)).await?;
+        let members = self.require_joined()?.replica.raft.members();
+        let line = match rules.audit {
+            Some(audit) => self.local.audit.begin(sender, audit).await?,
+            None => None,
+        };
+
+        let mut config = ClientConfig::new(members.iter().map(|member| &member.client_address));
+        config.credentials = self.keys().map(|keys| keys.credentials().clone());
+        let result = Client::new(config).set_spare(id, is_spare).await;
+
+        self.local.audit.record_result(line, result.as_ref().err());
+        result.map(drop)
     }
 }
 

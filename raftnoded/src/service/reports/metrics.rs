@@ -168,6 +168,7 @@ impl MetricsReport {
 
         self.add_cluster(&mut metrics, &status);
         add_problems(&mut metrics, &problems);
+        self.add_spares(&mut metrics);
         self.add_upgrade(&mut metrics);
         self.add_log(&mut metrics, &status);
         add_disk(&mut metrics, &status);
@@ -269,6 +270,24 @@ impl MetricsReport {
         );
         if let Some(replica) = self.lifecycle.joined().filter(|_| leads) {
             tolerated.add(&[], replica.raft.replication().failures_tolerated());
+        }
+    }
+
+    fn add_spares(&self, metrics: &mut Metrics) {
+        let details = self.status.details();
+        samples!(metrics.gauge {
+            /// Learners that are spares.
+            raftnode_spares = details.spares.len();
+            /// When a spare last took over, or 0.
+            raftnode_last_takeover_timestamp_seconds = details.takeover.map_or(0, |takeover| takeover.at_ms / 1000);
+        });
+
+        let mut ready = metrics.gauge(
+            "raftnode_spares_ready",
+            "Spares that could take over now. Only the leader reports it.",
+        );
+        if self.lifecycle.leading().is_some() {
+            ready.add(&[], details.ready_spares.len());
         }
     }
 

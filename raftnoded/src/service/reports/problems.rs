@@ -12,7 +12,7 @@ use raftnoded_base::process::{connections::Places, disk::Level, tasks};
 use crate::service::{
     backup::{losses::Losses, schedules, shipping::Progress, storages::Unreachable},
     context::{lifecycle::Lifecycle, node::LocalNode, settings::Settings},
-    jobs::quota::LatestUsage,
+    jobs::{quota::LatestUsage, takeovers},
 };
 
 /// How long a member may be without a leader before that is a problem. This is much longer than an election.
@@ -100,6 +100,7 @@ impl Problems {
             problems.extend(schedules::problems(replica));
             problems.extend(self.losses.problems(replica));
             problems.extend(self.uploads.problems(replica));
+            problems.extend(takeovers::problems(replica));
             problems.extend(usage.alarms);
         }
         problems

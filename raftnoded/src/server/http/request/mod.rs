@@ -233,6 +233,25 @@ impl<S: Sync> FromRequestParts<S> for LeasePath {
     }
 }
 
+/// A member in the path.
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path, names("id"))]
+pub(super) struct MemberPath(
+    /// The id of the member.
+    #[param(value_type = json::Id)]
+    pub(super) u64,
+);
+
+impl<S: Sync> FromRequestParts<S> for MemberPath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let id = below_resource(parts).parse();
+        id.map(Self)
+            .map_err(|_| Problem::invalid("give the id of a member, which /v1/members lists"))
+    }
+}
+
 /// A duration such as `500ms` or `30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ToSchema)]
 #[schema(value_type = String, pattern = "^[0-9]{1,9}(ms|s|m|h|d)$", example = "30s")]
