@@ -120,10 +120,6 @@ impl Estimate {
                 .is_some_and(|ended| now - ended >= SYNC_MEMORY)
     }
 
-    pub(super) fn has_replies(&self) -> bool {
-        !self.round_trips.is_empty()
-    }
-
     pub(super) fn synced(&mut self, began: Instant, now: Instant) {
         self.syncs.add(began, SLOWEST.min(now - began), now);
     }

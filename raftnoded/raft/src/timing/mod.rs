@@ -54,11 +54,6 @@ impl Timing {
         Duration::from_nanos(self.allowance.load(Relaxed))
     }
 
-    /// Returns whether any member has replied since the start.
-    pub(super) fn has_replies(&self) -> bool {
-        self.estimate.lock().has_replies()
-    }
-
     /// Returns the round trips to those of some members that have replied lately.
     pub(super) fn round_trips(&self, members: impl IntoIterator<Item = u64>) -> RoundTrips {
         let (estimate, now) = (self.estimate.lock(), Instant::now());
