@@ -107,7 +107,7 @@ async fn only_an_operator_makes_a_learner_a_spare() {
     send(&monitor, "PATCH", "/2?spare=true").fails(403, "forbidden");
 
     let added = cluster.raftctl(0).run(&["user", "add", "night", "operate"]);
-    let operator = added.stdout.trim();
+    let operator = str::from_utf8(&added.stdout).expect("token").trim();
     cluster.settled().await;
     send(operator, "PATCH", "/1?spare=true").fails(400, "invalid");
     for (path, is_spare) in [("/2?spare=true", true), ("/2?spare=false", false)] {

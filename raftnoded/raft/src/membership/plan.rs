@@ -91,9 +91,8 @@ impl ClusterView {
     pub(super) fn next(&self) -> Option<MembershipStep> {
         // Finish a joint configuration. The members that lose their vote stay if all of them are to be learners or spares.
         if self.configs.len() > 1 {
-            let leaving = self.leaving();
             let is_demoted = |id: &u64| !self.members[id].target.is_to_vote();
-            let stay = !leaving.is_empty() && leaving.iter().all(is_demoted);
+            let stay = self.leaving().iter().all(is_demoted);
             return Some(MembershipStep::Finish { stay });
         }
 
