@@ -178,14 +178,12 @@ impl Keys {
         };
 
         let message = format!(
-            "{} {fault}. The cluster knows a member only by its key, so it would refuse a new one: put a copy of the \
-             file back, or",
+            "{} {fault}. The cluster knows a member only by its key, so it would refuse a new one. Put a copy of the \
+             file back. If you have none, and no other members can elect a leader, remove what is left of it and run \
+             `raftnoded recover` here: that keeps the data, and makes a new key. Otherwise,",
             path.display()
         );
-        Err(Failure::replace_member(message).followed_by(
-            "If no other members can elect a leader, remove what is left of the file, and run `raftnoded recover` \
-             here. That keeps the data, and makes a new key",
-        ))
+        Err(Failure::replace_member(message))
     }
 
     /// Returns whether a data directory has a CA.
