@@ -190,7 +190,7 @@ async fn a_learner_replaces_a_voter_by_its_name_id_or_address() {
             (&*old, &*old, 4),
             (&*name, &*new, 4),
             (&*old, "id:9", 3),
-            (&*old, &*new, 2),
+            (&*old, &*new, 10),
         ] {
             let refused = raftctl.run(&["members", "replace", old, new]);
             assert_eq!(refused.code, code, "{refused:?}");
