@@ -15,7 +15,8 @@ use common::{
 
 use crate::harness::{
     cluster::{
-        Access, Cluster, Run, Terminal, contents, daemon, finish, free_port, wait_at_most, wait_for,
+        Access, Cluster, DEFAULT_TIMEOUT, Run, Terminal, contents, daemon, finish, free_port,
+        wait_at_most, wait_for,
     },
     faults::disks::log::damage_entry,
 };
@@ -419,38 +420,31 @@ async fn a_survivor_that_has_moved_is_found_through_the_settings() {
 
 #[tokio::test]
 async fn a_newcomer_without_data_is_not_recovered() {
-    // The data does not fit into the memory of the newcomer, and the log no longer has it.
-    let settings = [
-        "--store",
-        "memory",
-        "--log-retain",
-        "1MiB",
-        "--log-segment",
-        "4MiB",
-    ];
+    let settings = ["--log-retain", "0", "--log-segment", "8MiB"];
     let mut cluster = Access::Open.start(2, &settings).await;
     let client = cluster.client().await;
     for number in 0..80 {
-        let put = Put::new("default", number.to_string(), "x".repeat(512 << 10));
+        let put = Put::new("default", number.to_string(), "x".repeat(1_000_000));
         client.write(put).await.expect("put");
     }
-    assert_eq!(cluster.raftctl(0).run(&["snapshot", "trigger"]).code, 0);
 
+    // Any leader has to send a snapshot, and that does not fit into the memory of the newcomer.
+    cluster.settled().await;
+    for index in 0..2 {
+        let applied = cluster.status(index).await.expect("status").applied;
+        wait_for("the log is purged", async || {
+            let snapshot = client.trigger_snapshot_of(cluster.address(index), DEFAULT_TIMEOUT);
+            snapshot.await.ok()?;
+            (cluster.status(index).await?.purged + 1 >= applied).then_some(())
+        })
+        .await;
+    }
     let peer = cluster.members()[0].peer().to_owned();
-    let new = cluster.add(&[
-        "--join",
-        &peer,
-        "--store",
-        "memory",
-        "--max-memory",
-        "24MiB",
-    ]);
+    let new = cluster.add(&["--join", &peer, "--max-memory", "16MiB"]);
     cluster.member(new).start();
-    wait_for("the newcomer is held up", async || {
-        let health = cluster.raftctl(0).run(&["health"]);
-        health.text().contains("cannot catch up").then_some(())
-    })
-    .await;
+    cluster
+        .await_problem(new, ProblemCode::SnapshotTooLarge, true)
+        .await;
     cluster.member(new).kill();
     cluster.member(0).kill();
 
