@@ -141,6 +141,16 @@ fn a_full_follower_gets_no_snapshots_without_end() {
 }
 
 #[test]
+fn a_spare_takes_over_whatever_interrupts_it() {
+    assert_seeds_pass(histories::run_with_a_spare, 0..4);
+}
+
+#[test]
+fn no_client_writes_to_an_empty_node_or_an_old_image() {
+    assert_seeds_pass(histories::run_with_decoys, 0..4);
+}
+
+#[test]
 fn a_seed_decides_the_whole_run() {
     simulation::run_many(
         async || simulate(seed()).await,

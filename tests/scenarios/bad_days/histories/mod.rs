@@ -88,8 +88,35 @@ struct History {
 
 /// Runs the history of a seed, and panics if it breaks a promise.
 pub(super) async fn run(seed: u64) {
+    run_changed(seed, |_| {}).await;
+}
+
+/// Runs a history whose only step is a takeover.
+pub(super) async fn run_with_a_spare(seed: u64) {
+    run_changed(seed, |plan| {
+        (plan.founders, plan.length, plan.ends_in_recovery) = (3, 1, false);
+        plan.steps = vec![Step::Takeover];
+    })
+    .await;
+}
+
+/// Runs a history of a cluster that grows from one voter, so that its old images can lead.
+pub(super) async fn run_with_decoys(seed: u64) {
+    run_changed(seed, |plan| {
+        (plan.founders, plan.ends_in_recovery) = (1, false);
+        plan.steps = vec![Step::Change, Step::Decoys, Step::OldImage];
+    })
+    .await;
+}
+
+/// Runs the history of a seed, with a `change` to its plan.
+async fn run_changed(seed: u64, change: fn(&mut Plan)) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut plan = Plan::draw(&mut rng);
+    change(&mut plan);
+
     let live = async {
-        let mut history = History::start(StdRng::seed_from_u64(seed)).await;
+        let mut history = History::start(plan, rng).await;
         let result = history.live().await;
 
         // The story has all that matters. A drop would add the logs of all members.
@@ -105,8 +132,7 @@ pub(super) async fn run(seed: u64) {
 }
 
 impl History {
-    async fn start(mut rng: StdRng) -> Self {
-        let plan = Plan::draw(&mut rng);
+    async fn start(plan: Plan, mut rng: StdRng) -> Self {
         tell(&plan);
         if plan.compacts {
             compact_often();
