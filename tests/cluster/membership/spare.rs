@@ -112,7 +112,7 @@ async fn changes_of_the_leader_do_not_postpone_a_takeover() {
 
 simulated!(changes_of_the_leader_do_not_postpone_a_takeover);
 
-async fn a_spare_replaces_a_voter_on_request() {
+async fn an_operator_lets_a_spare_replace_a_voter() {
     let mut cluster = three_and_a_spare(Access::Open, Duration::from_secs(600)).await;
     let client = operator(&cluster).await;
     client.replace_member(1, 4).await.expect("replacement");
@@ -121,4 +121,4 @@ async fn a_spare_replaces_a_voter_on_request() {
     assert_eq!(cluster.member(0).exited().await.code(), Some(6));
 }
 
-simulated!(a_spare_replaces_a_voter_on_request);
+simulated!(an_operator_lets_a_spare_replace_a_voter);
