@@ -1,10 +1,11 @@
 //! The greeting of a member. postcard knows fields by position, so the protocol version says which ones follow.
 
-use std::fmt;
+use std::{fmt, ops::RangeInclusive};
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{Error, SeqAccess, Visitor},
+    ser::SerializeStruct,
 };
 
 use crate::{
@@ -12,8 +13,18 @@ use crate::{
     types::{Leader, Member, NodeId},
 };
 
-/// The first protocol version that has [`Welcome::lineage`].
-const LINEAGE_SINCE: u32 = 14;
+/// The protocol versions that have [`Welcome::lineage`].
+const WITH_LINEAGE: RangeInclusive<u32> = 14..=super::LATEST_PROTOCOL;
+
+const FIELDS: [&str; 7] = [
+    "protocol",
+    "cluster_id",
+    "node_id",
+    "leader",
+    "members",
+    "max_request_bytes",
+    "lineage",
+];
 
 /// The reply of a server that accepts the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,24 +47,23 @@ pub struct Welcome {
 
 impl Serialize for Welcome {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let base = (
-            self.protocol,
-            &self.cluster_id,
-            self.node_id,
-            &self.leader,
-            &self.members,
-            self.max_request_bytes,
-        );
-        match self.protocol >= LINEAGE_SINCE {
-            true => (base, &self.lineage).serialize(serializer),
-            false => (base,).serialize(serializer),
+        let mut fields = serializer.serialize_struct("Welcome", FIELDS.len())?;
+        fields.serialize_field("protocol", &self.protocol)?;
+        fields.serialize_field("cluster_id", &self.cluster_id)?;
+        fields.serialize_field("node_id", &self.node_id)?;
+        fields.serialize_field("leader", &self.leader)?;
+        fields.serialize_field("members", &self.members)?;
+        fields.serialize_field("max_request_bytes", &self.max_request_bytes)?;
+        if WITH_LINEAGE.contains(&self.protocol) {
+            fields.serialize_field("lineage", &self.lineage)?;
         }
+        fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Welcome {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_tuple(2, WelcomeVisitor)
+        deserializer.deserialize_struct("Welcome", &FIELDS, WelcomeVisitor)
     }
 }
 
@@ -66,25 +76,26 @@ impl<'de> Visitor<'de> for WelcomeVisitor {
         formatter.write_str("the greeting of a member")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<Welcome, A::Error> {
-        let (protocol, cluster_id, node_id, leader, members, max_request_bytes) = parts
-            .next_element()?
-            .ok_or_else(|| A::Error::invalid_length(0, &self))?;
-        let lineage = match protocol {
-            LINEAGE_SINCE.. => parts.next_element::<Option<Lineage>>()?.flatten(),
-            _ => None,
-        };
-
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Welcome, A::Error> {
+        let protocol = next(&mut fields)?;
         Ok(Welcome {
             protocol,
-            cluster_id,
-            node_id,
-            leader,
-            members,
-            max_request_bytes,
-            lineage,
+            cluster_id: next(&mut fields)?,
+            node_id: next(&mut fields)?,
+            leader: next(&mut fields)?,
+            members: next(&mut fields)?,
+            max_request_bytes: next(&mut fields)?,
+            lineage: match WITH_LINEAGE.contains(&protocol) {
+                true => next(&mut fields)?,
+                false => None,
+            },
         })
     }
+}
+
+fn next<'de, A: SeqAccess<'de>, T: Deserialize<'de>>(fields: &mut A) -> Result<T, A::Error> {
+    let field = fields.next_element()?;
+    field.ok_or_else(|| A::Error::custom("a greeting lacks a field"))
 }
 
 #[cfg(test)]
