@@ -89,7 +89,11 @@ pub(super) fn judge(address: &str, candidate: &Welcome, evidence: &Evidence<'_>)
         }
     }
 
-    let is_voter = |other: &String| voters.iter().any(|voter| voter.client_address == *other);
+    // An old image at a new address still lists its old one, where the real member may run.
+    let is_voter = |other: &String| {
+        let mut others = voters.iter().filter(|voter| voter.id != candidate.node_id);
+        others.any(|voter| voter.client_address == *other)
+    };
     let mut awaited = match (is_doubted, continued) {
         (true, _) => Vec::from_iter(evidence.known),
         (false, None) => Vec::from_iter(evidence.endpoints.iter().filter(|other| !is_voter(other))),

@@ -90,7 +90,10 @@ async fn roll_back_a_majority(cluster: &mut Cluster) {
 }
 
 /// Kills all members, and copies their data directories.
-fn take_images(cluster: &mut Cluster) {
+async fn take_images(cluster: &mut Cluster) {
+    // Terms are unique only once a new cluster has reached its level, and its members have noted that commit.
+    sleep(Duration::from_secs(3)).await;
+
     cluster.kill_all();
     for member in cluster.members() {
         member.copy_data(&member.data().with_extension("image"));
@@ -99,7 +102,7 @@ fn take_images(cluster: &mut Cluster) {
 
 /// Copies all data directories, and then writes.
 async fn write_after_an_image(cluster: &mut Cluster) {
-    take_images(cluster);
+    take_images(cluster).await;
     cluster.start_all();
     // Only a follower reports its syncs.
     if cluster.leader().await == 2 {
@@ -319,7 +322,7 @@ async fn a_newcomer_from_an_abandoned_history_overwrites_nobody() {
     cluster.settled().await;
 
     // The abandoned history gets many terms, and the third member has it only from a snapshot.
-    take_images(&mut cluster);
+    take_images(&mut cluster).await;
     cluster.start_all();
     for _ in 0..9 {
         let client = cluster.client().await;
@@ -457,7 +460,7 @@ simulated!(a_rollback_needs_a_majority_to_stop_a_member);
 async fn a_member_that_has_forked_gets_no_vote() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster.settled().await;
-    take_images(&mut cluster);
+    take_images(&mut cluster).await;
 
     // Both histories have terms with the same number. That of the third member is longer.
     roll_back(&mut cluster).await;

@@ -24,6 +24,8 @@ const COMPARED_WITHIN: Duration = Duration::from_secs(4);
 
 impl Storm {
     pub(super) async fn roll_back(&mut self) {
+        // Terms are unique only once a new cluster has reached its level, and its members have noted that commit.
+        self.pass(Duration::from_secs(3)).await;
         self.cluster.kill_all();
         for member in self.cluster.members() {
             member.copy_data(&member.data().with_extension("image"));
