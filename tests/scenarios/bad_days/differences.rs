@@ -375,8 +375,12 @@ async fn a_repair_keeps_a_log_that_the_others_contradict() {
     cluster.synced(2).await;
     cluster.member(2).kill();
     damage_state(cluster.members()[2].data());
+
+    // The others must get beyond its purged entries. Until then, they have no state that it could use.
     roll_back(&mut cluster).await;
-    put(&cluster, RIGHT).await;
+    for _ in 0..20 {
+        put(&cluster, RIGHT).await;
+    }
     let member = cluster.member(2);
     member.start();
     assert_eq!(member.exited().await.code(), Some(3));
