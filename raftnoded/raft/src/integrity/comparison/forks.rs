@@ -201,14 +201,20 @@ mod tests {
     }
 
     #[test]
-    fn a_fork_never_stops_both_sides_of_a_cluster_that_has_grown() {
+    fn a_fork_stops_both_sides_only_if_neither_has_a_majority() {
         // Each of five nodes is on the side with the first voters, or on that with all five.
         for (first, bits) in (1..=5).flat_map(|first| (1..31).map(move |bits| (first, bits))) {
             let all = [1, 2, 3, 4, 5];
             let (old, new): (Vec<u64>, Vec<u64>) =
                 all.iter().partition(|node| bits >> (*node - 1) & 1 == 1);
             let stopped = stops((&all[..first], false, &old), (&all, first < 5, &new));
-            assert_ne!(stopped, [true, true], "{first} {old:?}");
+
+            let old_voters = old
+                .iter()
+                .filter(|node| all[..first].contains(node))
+                .count();
+            let one_works = old_voters > first / 2 || new.len() > all.len() / 2;
+            assert!(stopped != [true, true] || !one_works, "{first} {old:?}");
         }
     }
 
