@@ -118,7 +118,7 @@ impl Server {
     }
 }
 
-/// What a server says about itself. It has no fields if the server refuses to tell.
+/// The `INFO` of a server. It has no fields if the server refuses to tell.
 pub(crate) struct Info(pub(crate) BTreeMap<String, String>);
 
 impl Info {

@@ -57,7 +57,7 @@ struct Search {
     repeated: Vec<String>,
     /// The addresses that could not be used, and why.
     failed: Vec<(String, Error)>,
-    /// What each address has answered last. It may contradict a leader.
+    /// The last answer of each address. It may contradict a leader.
     answers: BTreeMap<String, Answer>,
     /// Why the search has first refused a member that it could have used.
     objection: Option<Error>,
@@ -187,7 +187,7 @@ impl Search {
             return objection;
         }
 
-        // What a member has said about the leader is the next best explanation.
+        // A member's report about the leader is the next best explanation.
         if let Some((_, leader)) = &self.follower {
             let Leader { name, address, .. } = leader;
             return Error::NoLeader {

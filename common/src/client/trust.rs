@@ -35,7 +35,7 @@ pub(super) enum Answer {
     Down,
 }
 
-/// What a client knows beside the greeting of a candidate.
+/// The facts by which a client judges the greeting of a candidate.
 pub(super) struct Evidence<'a> {
     pub(super) endpoints: &'a [String],
     /// The endpoints, and the addresses of all known members.

@@ -1,4 +1,4 @@
-//! What a command knows of the namespace that it is about to write.
+//! The grants and settings of the namespace that a command is about to write.
 //!
 //! A transfer or an undo needs that to check quotas or to count evictions. It also tells how to revert the writes, so
 //! no read has to follow them.

@@ -29,7 +29,7 @@ use crate::{
 /// The number of keys that a request asks for.
 const PAGE: usize = 200;
 
-/// The largest collection that is read with one command. Redis serves no other client meanwhile, and needs room for the reply.
+/// The largest collection that is read with one command. That command blocks Redis, which also needs room for the reply.
 const MAX_WHOLE_BYTES: u64 = 32 << 20;
 
 const CHANGED: &str =
@@ -191,7 +191,7 @@ impl Reader<'_, '_> {
 
     /// Reads a collection in pages, so that Redis keeps serving its programs.
     ///
-    /// Several pages are one state only if the key does not change meanwhile. If it does, it is read again as one page.
+    /// Several pages are one state only if the key does not change between them. If it does, it is read again as one page.
     fn collection(&mut self, key: &[u8], first: Page) -> Result<(), Stop> {
         let is_watched = watch(&mut self.redis, key);
         let ttl = cmd("PTTL").arg(key).query(&mut self.redis)?;

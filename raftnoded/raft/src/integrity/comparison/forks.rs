@@ -115,7 +115,7 @@ mod tests {
     /// The index of the first entry after the fork.
     const FORK: u64 = 10;
 
-    /// Who votes on one side, whether that has changed since the fork, and which nodes are on it.
+    /// The voters of one side, whether they have changed since the fork, and the nodes on that side.
     type Half<'a> = (&'a [u64], bool, &'a [u64]);
 
     fn member(node: u64) -> MemberId {
